@@ -4,6 +4,7 @@
 pub(crate) mod clean;
 mod clean_pieces;
 pub(crate) mod closing;
+mod log_start;
 pub(crate) mod maintenance;
 pub(crate) mod offload;
 mod pins;
@@ -37,6 +38,15 @@ async fn every<E: Effects>(
     pause_ms: impl Fn(&LogManagerOptions) -> u64,
     work: impl AsyncFn(&Rc<Log<E>>),
 ) {
+    every_pass(shard, pause_ms, async |_, logs| visit(logs, &work).await).await;
+}
+
+/// As [`every`], for work that takes all logs at once.
+async fn every_pass<E: Effects>(
+    shard: Rc<StorageShard<E>>,
+    pause_ms: impl Fn(&LogManagerOptions) -> u64,
+    work: impl AsyncFn(&StorageShard<E>, &[Rc<Log<E>>]),
+) {
     // Keeps only a weak hold while it sleeps: the pause may be longer than the shard lives.
     let (clock, changed) = (shard.effects.clock().clone(), Rc::clone(&shard.options_changed));
     let weak = Rc::downgrade(&shard);
@@ -51,12 +61,17 @@ async fn every<E: Effects>(
             continue;
         }
         let logs: Vec<Rc<Log<E>>> = shard.logs.borrow().values().cloned().collect();
-        for some in logs.chunks(VISITED_AT_ONCE) {
-            for log in some {
-                work(log).await;
-            }
-            yield_now().await;
-        }
+        work(&shard, &logs).await;
         ended = clock.now();
+    }
+}
+
+/// Do `work` to each item in turn, and let other tasks run in between.
+async fn visit<T>(items: &[T], mut work: impl AsyncFnMut(&T)) {
+    for some in items.chunks(VISITED_AT_ONCE) {
+        for item in some {
+            work(item).await;
+        }
+        yield_now().await;
     }
 }

@@ -6,6 +6,7 @@ use model::Offset;
 use runtime::{Clock, Effects};
 
 use crate::log::Log;
+use crate::upkeep::retention::Removed;
 use crate::upkeep::space;
 use crate::{LogConfig, StorageError};
 
@@ -87,6 +88,6 @@ impl<E: Effects> Log<E> {
             retention_ms: None,
             ..LogConfig::default()
         };
-        self.apply_retention_before(offset, &keeps_nothing).await
+        self.apply_limits(Some((offset, &keeps_nothing)), Removed::Offloaded).await
     }
 }

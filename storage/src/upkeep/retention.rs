@@ -9,14 +9,13 @@ use std::time::Duration;
 use model::Offset;
 use runtime::{Clock, Disk, Effects, IoClass};
 
-use crate::dir::Checkpoint;
 use crate::log::Log;
-use crate::mutant::{Mutant, planted};
 use crate::recovery::ENDINGS;
 use crate::segment::LogSegment;
 use crate::shard::StorageShard;
-use crate::upkeep::{every, space};
-use crate::{LogConfig, ReadError, SealedRead, StorageError};
+use crate::upkeep::log_start::{StagedStart, publish};
+use crate::upkeep::{every_pass, space, visit};
+use crate::{LogConfig, SealedRead, StorageError};
 
 /// Bytes that are given back to the file system at a time, in addition to what is appended meanwhile. It has to note each extent, and the
 /// device may have to discard them (mount option `discard`), while durable writes wait: 1,000 writes a second beside 100 MB/s of
@@ -32,9 +31,18 @@ const LOOK_PAUSE: Duration = Duration::from_millis(100);
 /// How often a pause between two removals looks whether it may end.
 const PAUSE_LOOK: Duration = Duration::from_millis(5);
 
+/// What becomes of the records of removed segments.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removed {
+    /// Readers lose them, so the new log start must be durable first.
+    Gone,
+    /// Readers find them in the bucket, so it does not matter if a crash brings the segments back.
+    Offloaded,
+}
+
 /// Check all logs of the shard every now and then until it closes.
 pub(crate) async fn run<E: Effects>(shard: Rc<StorageShard<E>>) {
-    every(shard, |options| options.retention_check_ms, apply).await;
+    every_pass(shard, |options| options.retention_check_ms, apply_to_all).await;
 }
 
 /// Check logs that are due before their turn, until the shard closes.
@@ -42,13 +50,32 @@ pub(crate) async fn run_due<E: Effects>(shard: Rc<StorageShard<E>>) {
     while !shard.closing.get() {
         shard.retention_due.wait().await;
         let due = shard.retention_due.take(&shard.logs.borrow());
-        for log in due {
-            if shard.closing.get() {
-                return;
-            }
-            apply(&log).await;
-        }
+        apply_to_all(&shard, &due).await;
     }
+}
+
+/// Apply retention to logs of the shard. Their new starts share one checkpoint, because each checkpoint lists every partition.
+async fn apply_to_all<E: Effects>(shard: &StorageShard<E>, logs: &[Rc<Log<E>>]) {
+    let mut starts = Vec::new();
+    visit(logs, async |log| {
+        // `apply` meets the same error and reports it.
+        if !shard.closing.get()
+            && let Ok(start) = log.stage_retention().await
+        {
+            starts.extend(start);
+        }
+    })
+    .await;
+    if let Err(error) = publish(shard, &starts).await {
+        tracing::warn!(%error, "retention failed");
+        return;
+    }
+    visit(logs, async |log| {
+        if !shard.closing.get() {
+            apply(log).await;
+        }
+    })
+    .await;
 }
 
 /// Have retention applied to a log, and log what keeps it from that.
@@ -144,7 +171,7 @@ impl<E: Effects> Log<E> {
     /// # Errors
     /// [`StorageError`] if files could not be renamed.
     pub async fn apply_retention(self: &Rc<Self>) -> Result<(), StorageError> {
-        self.apply_limits(None).await
+        self.apply_limits(None, Removed::Gone).await
     }
 
     /// As [`Self::apply_retention`] with the limits in `config`, but keep all records from `needed` on.
@@ -156,11 +183,15 @@ impl<E: Effects> Log<E> {
         needed: Offset,
         config: &LogConfig,
     ) -> Result<(), StorageError> {
-        self.apply_limits(Some((needed, config))).await
+        self.apply_limits(Some((needed, config)), Removed::Gone).await
     }
 
-    async fn apply_limits(self: &Rc<Self>, limits: Option<(Offset, &LogConfig)>) -> Result<(), StorageError> {
-        self.delete_old_segments(limits).await?;
+    pub(super) async fn apply_limits(
+        self: &Rc<Self>,
+        limits: Option<(Offset, &LogConfig)>,
+        records: Removed,
+    ) -> Result<(), StorageError> {
+        self.delete_old_segments(limits, records).await?;
         if !space::is_short(&self.shard) {
             return Ok(());
         }
@@ -169,30 +200,56 @@ impl<E: Effects> Log<E> {
         Box::pin(self.trim(needed, config)).await
     }
 
+    async fn stage_retention(self: &Rc<Self>) -> Result<Option<StagedStart<E>>, StorageError> {
+        let _turn = self.retention.acquire(1).await;
+        if self.is_retention_paused() {
+            return Ok(None);
+        }
+        Ok(self.stage_start(self.removable(None).await?))
+    }
+
     async fn delete_old_segments(
         self: &Rc<Self>,
         limits: Option<(Offset, &LogConfig)>,
+        records: Removed,
     ) -> Result<(), StorageError> {
         // What is counted must not change meanwhile.
         let _turn = self.retention.acquire(1).await;
-        let waits = self.compacted.is_being_cleaned.get() && self.shard.disk_full.get().is_none();
-        if waits || self.offline().is_some() {
+        if self.is_retention_paused() {
             return Ok(());
         }
+        let mut count = self.removable(limits).await?;
+        if records == Removed::Gone {
+            publish(&self.shard, self.stage_start(count).as_slice()).await?;
+            // A pin may have kept the start back, or the active segment may have grown during the checkpoint.
+            count = count.min(self.below_start());
+        }
+        if self.offline().is_some() || count == 0 && self.state.borrow().deleted.is_empty() {
+            return Ok(());
+        }
+        self.delete_first(count).await
+    }
+
+    fn is_retention_paused(&self) -> bool {
+        let waits = self.compacted.is_being_cleaned.get() && self.shard.disk_full.get().is_none();
+        waits || self.offline().is_some()
+    }
+
+    /// How many of the first segments are past the limits or below the log start.
+    async fn removable(&self, limits: Option<(Offset, &LogConfig)>) -> Result<usize, StorageError> {
         let own = self.config();
         let (needed, config) = limits.unwrap_or((Offset(i64::MAX), &own));
         let old = self.expired(config).await?;
-        let start = {
-            let state = self.state.borrow();
-            let below_start = |segment: &&Rc<LogSegment<E>>| segment.next_offset() <= state.log_start;
-            let passed = state.segments.iter().take(state.segments.len() - 1).take_while(below_start).count();
-            let over = state.segments.iter().take(old.max(self.oversized(config)));
-            over.take_while(|segment| segment.next_offset() <= needed).count().max(passed)
-        };
-        if start == 0 && self.state.borrow().deleted.is_empty() {
-            return Ok(());
-        }
-        self.delete_first(start).await
+        let state = self.state.borrow();
+        let passed = self.below_start().min(state.segments.len() - 1);
+        let over = state.segments.iter().take(old.max(self.oversized(config)));
+        Ok(over.take_while(|segment| segment.next_offset() <= needed).count().max(passed))
+    }
+
+    /// How many of the first segments end at or below the log start.
+    fn below_start(&self) -> usize {
+        let state = self.state.borrow();
+        state.segments.iter().take_while(|segment| segment.next_offset() <= state.log_start).count()
     }
 
     /// How many of the first segments are past `retention.ms`.
@@ -325,43 +382,5 @@ impl<E: Effects> Log<E> {
         drop(state);
         self.shard.chunks.freed(before);
         self.shard.read_cache.forget(segment);
-    }
-
-    /// Delete everything below `to` (DeleteRecords); the new start is durable when this returns, and the space comes
-    /// back soon.
-    ///
-    /// # Errors
-    /// [`ReadError::OffsetOutOfRange`] above the high watermark.
-    pub async fn advance_log_start(self: &Rc<Self>, to: Offset) -> Result<Offset, ReadError> {
-        self.check_log_start(to)?;
-        // The disks of other replicas may have made it acknowledged.
-        self.durable_to(to).await.map_err(ReadError::Storage)?;
-        self.check_log_start(to)?;
-        if !planted(Mutant::ForgetsLogStart) {
-            // On disk before anybody sees it: a power cut must not bring back what readers were told is gone.
-            self.shard.dir.raise_checkpoint(Checkpoint::LogStart, &self.tp, to);
-            let written = self.shard.dir.write_checkpoints(&self.shard.effects).await;
-            written.map_err(|error| {
-                self.shard.background_error(&error);
-                ReadError::Storage(error)
-            })?;
-            // It may have been deleted or cut meanwhile.
-            self.check_log_start(to)?;
-        }
-        self.move_log_start(to);
-        self.shard.retention_due.add(&self.tp);
-        Ok(self.log_start_offset())
-    }
-
-    /// Whether the log can start at `to`.
-    fn check_log_start(&self, to: Offset) -> Result<(), ReadError> {
-        if let Some(error) = self.offline() {
-            return Err(ReadError::Storage(error));
-        }
-        let (log_start, high_watermark) = (self.log_start_offset(), self.high_watermark());
-        if to > high_watermark {
-            return Err(ReadError::OffsetOutOfRange { requested: to, log_start, log_end: high_watermark });
-        }
-        Ok(())
     }
 }

@@ -339,6 +339,10 @@ impl<E: Effects> Log<E> {
                 dir.set_checkpoint(which, &self.tp, limit);
             }
         }
+        // A start that readers do not see yet may be past the cut. After a crash it would hide the records appended there.
+        if cut.reset.is_none() && dir.checkpoint(Checkpoint::LogStart, &self.tp) > Some(cut.end) {
+            dir.set_checkpoint(Checkpoint::LogStart, &self.tp, cut.end);
+        }
         // Also when they say so in memory alone.
         dir.write_checkpoints(&self.shard.effects).await
     }

@@ -22,8 +22,14 @@ fn options() -> LogManagerOptions {
     LogManagerOptions { producer_id_expiration_ms: u64::MAX, ..LogManagerOptions::default() }
 }
 
+/// Keeps records for ever: their timestamps are from 1970, and a full disk runs retention.
 fn small() -> LogConfig {
-    LogConfig { segment_bytes: 20 << 10, index_interval_bytes: 1024, ..LogConfig::default() }
+    LogConfig {
+        segment_bytes: 20 << 10,
+        index_interval_bytes: 1024,
+        retention_ms: None,
+        ..LogConfig::default()
+    }
 }
 
 /// What was sent and what of it was acknowledged.

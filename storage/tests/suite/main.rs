@@ -19,6 +19,7 @@ mod live_records;
 mod lives;
 mod log;
 mod log_dirs;
+mod log_start;
 mod memory;
 mod merging;
 mod offline_repair;

@@ -34,11 +34,27 @@ pub(crate) struct Known {
     pub(crate) acked: Offset,
     /// Retention has said that everything below may be gone.
     pub(crate) log_start: Offset,
+    /// The topic's `retention.bytes`.
+    retention_bytes: Option<u64>,
+    /// `retention.bytes` has allowed everything below to go. A crash may come between a durable start and its announcement.
+    pub(crate) expired: Offset,
     pub(crate) producers: BTreeMap<ProducerId, Producer>,
     /// The log is being cut at its end.
     pub(crate) cutting: bool,
     /// What the log reported as the reason not to go on.
     pub(crate) failure: Option<String>,
+}
+
+impl Known {
+    /// Raise `expired` to the last batch from which the log has `retention.bytes` of durable data.
+    fn expire(&mut self, durable_end: Offset) {
+        let Some(mut wanted) = self.retention_bytes else { return };
+        let kept = self.sent.range(..durable_end).rev().find(|(_, sent)| {
+            wanted = wanted.saturating_sub(u64::try_from(sent.bytes.len()).expect("batches are small"));
+            wanted == 0
+        });
+        self.expired = kept.map_or(self.expired, |(first, _)| self.expired.max(*first));
+    }
 }
 
 /// All clients of a server; they outlive it.
@@ -96,6 +112,13 @@ impl Oracle {
         producer.last_batch = Some(first);
     }
 
+    /// The topic has this `retention.bytes` from now on.
+    pub(crate) fn retains(&self, bytes: Option<u64>, durable_end: Offset) {
+        let mut known = self.known.borrow_mut();
+        known.retention_bytes = bytes;
+        known.expire(durable_end);
+    }
+
     /// The log is about to be cut at `offset`, so that anything there or behind it may go. Yields where it will end.
     pub(crate) fn cutting(&self, offset: Offset) -> Offset {
         let mut known = self.known.borrow_mut();
@@ -109,13 +132,16 @@ impl Oracle {
     /// The log has been cut, and ends here; if it ended before the cut, some of it may not be durable yet.
     pub(crate) fn cut(&self, log_end: Offset, durable_end: Offset) {
         self.restarted(log_end);
-        self.known.borrow_mut().acked = durable_end;
+        let mut known = self.known.borrow_mut();
+        known.acked = durable_end;
+        known.expire(durable_end);
     }
 
     /// After a restart: what lies behind the end of the log was never acknowledged, or cut off, and is gone.
     pub(crate) fn restarted(&self, log_end: Offset) {
         let mut known = self.known.borrow_mut();
         known.sent.split_off(&log_end);
+        known.expired = known.expired.min(log_end);
         known.cutting = false;
         known.failure = None;
         let mut producers: BTreeMap<ProducerId, Producer> = BTreeMap::new();
@@ -132,6 +158,9 @@ impl Oracle {
 impl LogSubscriber for Oracle {
     fn notify(&self, event: LogEvent<'_>) {
         let mut known = self.known.borrow_mut();
+        if let LogEvent::DurableEndAdvanced(end) = event {
+            known.expire(end);
+        }
         match event {
             LogEvent::DurableEndAdvanced(_) if known.cutting => {}
             LogEvent::DurableEndAdvanced(end) => known.acked = known.acked.max(end),

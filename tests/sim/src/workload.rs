@@ -129,6 +129,7 @@ async fn step(
         }
         90..97 => {
             let keep = rng.u64(1..40_000);
+            oracle.retains(Some(keep), log.durable_end());
             log.set_config(storage::LogConfig {
                 retention_bytes: Some(keep),
                 ..config(clients, commit_mode)

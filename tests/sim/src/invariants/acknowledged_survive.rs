@@ -12,9 +12,9 @@ pub(super) fn check_ends(content: &Content, known: &Known) -> Result<(), Broken>
             known.acked, content.log_end
         )));
     }
-    if content.log_start > known.log_start {
-        let (start, told) = (content.log_start, known.log_start);
-        return Err(Broken::Lost(format!("the log starts at {start}, retention went only to {told}")));
+    let (start, expired) = (content.log_start, known.expired);
+    if start > expired {
+        return Err(Broken::Lost(format!("the log starts at {start}, retention allows only {expired}")));
     }
     Ok(())
 }

@@ -97,6 +97,7 @@ pub(crate) async fn check_restart(server: &Server, clients: &Clients) -> Result<
             }
         }
         oracle.restarted(content.log_end);
+        oracle.retains(None, content.log_end);
         producers_rebuilt::check(server, log, oracle, &content)?;
         appends_go_on::check(server, log, oracle).await?;
     }

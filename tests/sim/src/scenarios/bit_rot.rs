@@ -40,7 +40,7 @@ pub(super) fn run(seed: u64) -> Outcome {
     world.kill(NODE);
     let Some(damage) = choose(&world, &clients, &mut rng) else { return Ok(()) };
     let Damage { path, position, in_batch, base_offset, end } = damage;
-    let recovery_point = recovery_point(&world, &path);
+    let recovery_point = checkpointed(&world, "recovery-point-offset-checkpoint", &path);
     let byte =
         |world: &SimWorld| world.disk(NODE).read(&path).and_then(|content| content.get(position).copied());
     let good = byte(&world);
@@ -91,10 +91,11 @@ fn choose(world: &SimWorld, clients: &Clients, rng: &mut fastrand::Rng) -> Optio
         let is_log = path.extension().is_some_and(|ending| ending == "log");
         let Some(number) = partition_of(&path).filter(|_| is_log) else { continue };
         let known = clients.oracles[number].known();
+        let start = known.log_start.max(checkpointed(world, "log-start-offset-checkpoint", &path));
         let content = disk.read(&path)?;
         let mut at = 0;
         while let Ok(batch) = RecordBatch::parse(&content[at..]) {
-            if batch.base_offset() >= known.log_start && batch.last_offset() < known.acked {
+            if batch.base_offset() >= start && batch.last_offset() < known.acked {
                 places.push((path.clone(), at, batch.size(), batch.base_offset()));
             }
             at += batch.size();
@@ -105,10 +106,10 @@ fn choose(world: &SimWorld, clients: &Clients, rng: &mut fastrand::Rng) -> Optio
     Some(Damage { path, position: at + in_batch, in_batch, base_offset, end: at + size })
 }
 
-/// What the server had on record as durable when it was killed. (Lines of `TOPIC PARTITION OFFSET` behind two
+/// The log's offset in a checkpoint file when the server was killed. (Lines of `TOPIC PARTITION OFFSET` behind two
 /// numbers.)
-fn recovery_point(world: &SimWorld, log: &Path) -> Offset {
-    let file = Path::new(DATA_DIR).join("recovery-point-offset-checkpoint");
+fn checkpointed(world: &SimWorld, checkpoint: &str, log: &Path) -> Offset {
+    let file = Path::new(DATA_DIR).join(checkpoint);
     let content = world.disk(NODE).read(file).unwrap_or_default();
     let number = partition_of(log).expect("a partition's file");
     let wanted = format!("orders {number} ");
