@@ -157,4 +157,6 @@ model::mutants! {
     ForgetsDowngradeRebalance,
     /// Write no tombstones for the members' assignments at a downgrade.
     LeavesMemberRecords,
+    /// Close a new pipe because the metadata does not show its broker as unfenced yet.
+    FencesByOlderImage,
 }

@@ -90,5 +90,6 @@ mod text_rules;
 mod throttles;
 mod tiers;
 mod transport;
+mod unfencing;
 mod unread_answers;
 mod wide_produces;

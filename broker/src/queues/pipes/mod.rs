@@ -47,6 +47,15 @@ pub(crate) fn is_alive(image: &MetadataImage, gateway: GatewayId) -> bool {
     })
 }
 
+/// Whether a newer image could show the gateway's broker as unfenced, and this one does not.
+pub(crate) fn awaits_unfencing(image: &MetadataImage, gateway: GatewayId) -> bool {
+    image.broker(NodeId(gateway.node)).is_none_or(|broker| {
+        let registered = incarnation_of(image, broker);
+        registered >> RANDOM_BITS < gateway.incarnation >> RANDOM_BITS
+            || (registered == gateway.incarnation && broker.is_fenced && !broker.is_leaving)
+    })
+}
+
 /// Whether a store has ended with its broker.
 pub(crate) fn is_gone(image: &MetadataImage, store: StoreId) -> bool {
     matches!(store, StoreId::Local(gateway) if !is_alive(image, gateway))

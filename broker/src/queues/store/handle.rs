@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::NodeId;
 use queue_engine::Store;
-use queue_types::{Command, Peeked, Sender, StoreId, ToStore};
+use queue_types::{Command, GatewayId, Peeked, Sender, StoreId, ToStore};
 use runtime::Monotonic;
 use runtime::sync::{Notify, oneshot};
 
@@ -28,6 +28,8 @@ pub(super) struct Handle {
     pub(super) short_followers: RefCell<Option<BTreeSet<NodeId>>>,
     /// Gateways that have opened or resumed a pipe since the last review.
     pub(super) newcomers: RefCell<BTreeSet<Sender>>,
+    /// Gateways that opened a pipe before this shard saw their broker unfenced, and the time until which they do not count as fenced.
+    pub(super) early_gateways: RefCell<BTreeMap<GatewayId, Monotonic>>,
     /// Gateways that were told of too few replicas without the machine.
     pub(super) warned: RefCell<BTreeSet<Sender>>,
     pub(super) peeks: RefCell<BTreeMap<u64, oneshot::Sender<Vec<Peeked>>>>,
@@ -45,6 +47,7 @@ impl Handle {
             has_ended: Cell::new(false),
             short_followers: RefCell::default(),
             newcomers: RefCell::default(),
+            early_gateways: RefCell::default(),
             warned: RefCell::default(),
             peeks: RefCell::default(),
             failed_read: RefCell::default(),

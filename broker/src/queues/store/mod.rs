@@ -119,6 +119,9 @@ pub(crate) fn receive<E: Effects>(
         if matches!(frame, ToStore::Open { .. } | ToStore::Resume { .. }) {
             handle.newcomers.borrow_mut().insert(from);
         }
+        if let (ToStore::Open { .. }, Sender::Gateway(gateway)) = (&frame, from) {
+            supervisor::note_opening(shard, &handle, gateway);
+        }
         handle.inbox.borrow_mut().push(from, frame, command_bytes_max);
     }
     handle.wake.notify_one();

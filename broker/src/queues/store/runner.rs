@@ -160,7 +160,7 @@ impl<E: Effects> Runner<E> {
         supervisor::limit_backlogs(&self.shard.config(), &mut machine);
         self.handle.machine.replace(Some(machine));
         self.stores.has_loaded.set(true);
-        supervisor::fence(&self.shard.image(), &self.handle);
+        supervisor::fence(&self.shard, &self.handle);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join4;
 use model::{LeaderEpoch, Uuid};
 use queue_engine::Store;
-use queue_types::{BlockReason, Catalog, FromStore, StoreId, TableVersion, Target};
+use queue_types::{BlockReason, Catalog, FromStore, GatewayId, StoreId, TableVersion, Target};
 use runtime::{Clock, Effects, yield_now};
 
 use super::creation::{count, partition_key};
@@ -17,7 +17,7 @@ use super::shared_log::SharedLog;
 use super::statistics::QUEUES_AT_ONCE;
 use super::{Stores, statistics, sweeper};
 use crate::config::BrokerConfig;
-use crate::metadata::MetadataImage;
+use crate::mutant::{Mutant, planted};
 use crate::queues::{pipes, topology};
 use crate::replicas::Partition;
 use crate::shard::services::ShardServices;
@@ -44,7 +44,7 @@ async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) 
     };
     let metadata = async {
         while !stores.has_stopped(&shard) {
-            stores.all().iter().for_each(|handle| fence(&shard.image(), handle));
+            stores.all().iter().for_each(|handle| fence(&shard, handle));
             start_led();
             shard.current.image_changed().await;
         }
@@ -64,7 +64,7 @@ async fn supervise<E: Effects>(shard: Rc<ShardServices<E>>, stores: Rc<Stores>) 
             let handles = stores.all();
             divide_memory(&shard.config(), &handles);
             for handle in handles {
-                fence(&shard.image(), &handle);
+                fence(&shard, &handle);
                 drop_deleted_sources(&shard, &handle);
                 report_missing_replicas(&shard, &handle);
             }
@@ -130,9 +130,22 @@ fn led_partition<E: Effects>(shard: &ShardServices<E>, id: StoreId) -> Option<Rc
     (partition.check_leads(LeaderEpoch::NONE).is_ok() && partition.is_usable()).then_some(partition)
 }
 
+/// A broker serves clients as soon as it sees itself unfenced, which this shard may see later.
+pub(super) fn note_opening<E: Effects>(shard: &ShardServices<E>, handle: &Handle, gateway: GatewayId) {
+    if pipes::awaits_unfencing(&shard.image(), gateway) && !planted(Mutant::FencesByOlderImage) {
+        let deadline = shard.effects.clock().now() + shard.config().broker_session();
+        handle.early_gateways.borrow_mut().insert(gateway, deadline);
+    }
+}
+
 /// Close the pipes of brokers that are fenced or have restarted.
-pub(super) fn fence(image: &MetadataImage, handle: &Handle) {
-    handle.input(|machine| machine.fence(&|gateway| !pipes::is_alive(image, gateway)));
+pub(super) fn fence<E: Effects>(shard: &ShardServices<E>, handle: &Handle) {
+    let (image, mut early) = (shard.image(), handle.early_gateways.borrow_mut());
+    early.retain(|gateway, deadline| {
+        shard.effects.clock().now() < *deadline && pipes::awaits_unfencing(&image, *gateway)
+    });
+    let is_gone = |gateway| !pipes::is_alive(&image, gateway) && !early.contains_key(&gateway);
+    handle.input(|machine| machine.fence(&is_gone));
 }
 
 fn drop_deleted_sources<E: Effects>(shard: &Rc<ShardServices<E>>, handle: &Handle) {

@@ -103,6 +103,11 @@ impl Site {
         self.start_node(node);
     }
 
+    /// The first shard of a broker that has started.
+    pub(crate) fn shard(&self, node: usize) -> Option<Rc<ShardServices<SimEffects>>> {
+        self.first_shards.borrow().get(&node)?.upgrade()
+    }
+
     pub(crate) fn bootstrap(&self) -> String {
         self.addresses.iter().map(SocketAddr::to_string).collect::<Vec<_>>().join(",")
     }
@@ -125,7 +130,7 @@ impl Site {
     /// Change the queue topology, as the management API would.
     pub(crate) async fn change(&self, change: Change) {
         let attempt = async |node| {
-            let shard = self.first_shards.borrow().get(&node)?.upgrade()?;
+            let shard = self.shard(node)?;
             let (change, (sender, outcome)) = (change.clone(), oneshot::channel());
             shard.effects.clone().spawn(async move {
                 _ = sender.send(simulated_operator::change_topology(&shard, change).await)
