@@ -21,6 +21,7 @@ use crate::cluster::clients::{Admin, AdminStep, Client};
 use crate::cluster::nodes::Node;
 
 const MIN_ISR: &str = "min.insync.replicas";
+const DURABILITY: &str = "durability";
 /// Kafka's number for that type of election.
 const UNCLEAN: i8 = 1;
 /// How often the clients are woken before the loss, and again after it.
@@ -59,6 +60,12 @@ pub(super) async fn lose_records(
     let dying = if declare_dying(client, witness.id, &dying).await.is_some() { dying } else { Vec::new() };
     send_singly(client, witness.id, &dying, EARLIER).await;
     let replicas = victim.state(client).replicas;
+    // With `majority-fsync`, one replica of two acknowledges nothing, so there would be nothing to lose.
+    let is_by_majority = victim.state(client).record().compares_logs();
+    if is_by_majority {
+        admin(client).carry_out(&AdminStep::Set(topic, DURABILITY, "quorum-fsync")).await;
+        victim.until(client, |it| !it.record().compares_logs()).await;
+    }
     victim.place(client, "1", &[old.id, new.id]).await;
     // The queues of a store are declared while it is whole. Those of the topology are to be lost.
     let kept = queues.iter().filter(|_| topic == QUEUE_TOPIC);
@@ -87,6 +94,9 @@ pub(super) async fn lose_records(
 
     // The next election should hide the loss from whatever notices it late.
     wake_clients(client).await;
+    if is_by_majority {
+        admin(client).carry_out(&AdminStep::Set(topic, DURABILITY, "majority-fsync")).await;
+    }
     victim.place(client, "2", &replicas).await;
     for (queue, consumer) in queues.iter().zip(consumers) {
         check_consumer(client, witness.id, queue, consumer).await;
