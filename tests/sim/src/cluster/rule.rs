@@ -275,6 +275,15 @@ impl Rule {
         }
         let life = (replica.node(), *self.lives.entry(replica.node()).or_default());
         let now = Replica::of(partition, replica, life);
+        // This shard can act on committed metadata before the watcher of the controller's shard has run.
+        if self
+            .image()
+            .partition(partition.key())
+            .is_some_and(|it| it.partition_epoch < now.partition_epoch.0)
+        {
+            let shards = self.shards.iter().filter(|it| it.0 == life).filter_map(|it| it.1.upgrade());
+            Vec::from_iter(shards).iter().try_for_each(|shard| self.see_metadata(shard))?;
+        }
         let newest = self.image().partition(partition.key()).map_or(LeaderEpoch(0), |it| it.unclean_epoch);
         let unclean_epoch = newest.max(replica.record().unclean_epoch);
         let (seen, is_sole) =
