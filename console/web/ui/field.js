@@ -1,5 +1,5 @@
 // Labelled form controls.
-import { useContext, useEffect, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
+import { useContext, useLayoutEffect, useRef, useState } from "../vendor/hooks.js";
 import { createContext } from "../vendor/preact.js";
 import { Button, labelled } from "./controls.js";
 import { classes, html, useId } from "./core.js";
@@ -92,7 +92,8 @@ export function Search({ label, value, onChange }) {
   const [text, setText] = useState(value);
   const timer = useRef(0);
   useLayoutEffect(() => setText(value), [value]);
-  useEffect(() => () => clearTimeout(timer.current), []);
+  // The cleanup of useEffect waits for a paint, so the timer could still fire on the next screen.
+  useLayoutEffect(() => () => clearTimeout(timer.current), []);
   const onInput = (/** @type {Input} */ { currentTarget: { value: typed } }) => {
     setText(typed);
     clearTimeout(timer.current);
