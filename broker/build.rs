@@ -9,4 +9,6 @@ fn main() {
     let commit = env::var("MILLRACE_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
     println!("cargo::rustc-env=MILLRACE_VERSION={version}{commit}");
+    // Packages name their debug symbols by the build id, which only some builds of GCC add by default.
+    println!("cargo::rustc-link-arg-bins=-Wl,--build-id");
 }

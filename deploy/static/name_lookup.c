@@ -6,6 +6,6 @@
 #error "the static binary needs glibc 2.34 or newer to resolve host names"
 #endif
 
-__attribute__((constructor)) static void use_built_in_name_lookup(void) {
+[[gnu::constructor]] static void use_built_in_name_lookup(void) {
     __nss_configure_lookup("hosts", "files dns");
 }
