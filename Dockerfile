@@ -1,5 +1,5 @@
 # docker build -t localhost/millrace:0.3.0 .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG MILLRACE_COMMIT

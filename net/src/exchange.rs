@@ -199,7 +199,7 @@ mod tests {
         let d = exchange.next_request().unwrap().unwrap();
         assert!(exchange.wants_read());
         exchange.complete(d.turn, Vec::new());
-        for byte in [b'a', b'b', b'c'] {
+        for byte in *b"abc" {
             assert_eq!(exchange.next_ready(), Some(response(byte)));
         }
         assert_eq!(exchange.next_ready(), None, "d has no response");

@@ -107,7 +107,7 @@ impl PartitionReplica {
             AttachAt::End(end) => Some(end),
             AttachAt::LogStart(start) if start >= self.high_watermark && !self.ends_in_older_epoch => None,
             // The logs have no record in common, so only the start of a new leader's epoch shows what it lacked.
-            AttachAt::LogStart(_) => Some(epoch_start).filter(|_| self.view < self.epoch()),
+            AttachAt::LogStart(_) => (self.view < self.epoch()).then_some(epoch_start),
         };
         let may_truncate = self.may_lose_acknowledged() || planted(Mutant::CutsAcknowledged);
         match agreed_end.filter(|end| *end < self.high_watermark && !may_truncate) {

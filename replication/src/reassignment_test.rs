@@ -50,7 +50,7 @@ impl Partition {
     fn join(&mut self, isr: &[i32]) -> String {
         self.after(|record, brokers, config| {
             let leader = record.leader.unwrap();
-            let said = |node: i32| Some(BrokerEpoch(10)).filter(|_| node != leader.0);
+            let said = |node: i32| (node != leader.0).then_some(BrokerEpoch(10));
             let proposal = IsrProposal {
                 leader_epoch: record.leader_epoch,
                 partition_epoch: record.partition_epoch,

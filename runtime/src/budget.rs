@@ -30,7 +30,7 @@ impl Shared {
     /// What is more than the whole budget gets all of it, and so is alone.
     fn take(&self, bytes: usize) -> bool {
         let fits = |used: usize| (used == 0 || used + bytes <= self.bytes_max).then_some(used + bytes);
-        self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok()
+        self.used.try_update(Ordering::AcqRel, Ordering::Acquire, fits).is_ok()
     }
 
     fn give_back(&self, bytes: usize) {

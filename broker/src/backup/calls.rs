@@ -50,7 +50,7 @@ pub(super) enum Call {
 }
 
 fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_extend(value, Vec::new()).expect("it is plain data").into()
+    postcard::to_vec(value).expect("it is plain data").into()
 }
 
 async fn encode_large<E: Effects>(shard: &ShardServices<E>, value: impl Serialize + Send + 'static) -> Bytes {

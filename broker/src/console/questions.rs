@@ -104,7 +104,7 @@ pub(super) fn request(
     }
     let header =
         Header::V0 { subject, user: user.map(|it| (it.principal.name(), it.address)), has_authorizer };
-    Ok([&postcard::to_stdvec(&header).map_err(Error::internal)?, question].concat().into())
+    Ok([&postcard::to_vec(&header).map_err(Error::internal)?, question].concat().into())
 }
 
 fn unavailable(node: NodeId, problem: &str) -> Error {

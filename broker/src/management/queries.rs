@@ -77,7 +77,7 @@ impl Query {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Bytes {
-    postcard::to_stdvec(value).expect("all lists have a known length").into()
+    postcard::to_vec(value).expect("all lists have a known length").into()
 }
 
 pub(crate) fn answer_peer<E: Effects>(

@@ -29,7 +29,7 @@ impl Usage {
         let cost = Duration::try_from_secs_f64(amount / rate.per_second).unwrap_or(Duration::MAX);
         let latest = now + rate.window + rate.delay_max;
         let pay = |paid_at| Some((Monotonic(paid_at).max(now) + cost).min(latest).0);
-        let _before = self.paid_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+        let _before = self.paid_at.try_update(Ordering::Relaxed, Ordering::Relaxed, pay);
         self.delay(now, rate)
     }
 

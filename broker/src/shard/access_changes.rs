@@ -41,7 +41,7 @@ pub(crate) async fn commit<E: Effects>(
 ) -> Result<(), ControllerError> {
     let records = changes.into_iter().map(|change| change.into_record().encode(0).map_err(malformed));
     let request: Request = (condition, records.collect::<Result<_, _>>()?);
-    let body = Bytes::from(postcard::to_stdvec(&request).map_err(malformed)?);
+    let body = Bytes::from(postcard::to_vec(&request).map_err(malformed)?);
     across_elections(shard, || Box::pin(commit_once(shard, body.clone()))).await
 }
 
@@ -70,7 +70,7 @@ pub(crate) async fn answer<E: Effects>(shard: &Rc<ShardServices<E>>, body: Bytes
         commit_here(shard, &body).await.map_err(|it| (it.code.code(), it.into_message().unwrap_or_default()));
     let metadata_end =
         shard.call_controller(|_, controller| async move { controller.committed_offset() }).await;
-    (LeaderReply::Response { metadata_end }, postcard::to_stdvec(&response).unwrap_or_default().into())
+    (LeaderReply::Response { metadata_end }, postcard::to_vec(&response).unwrap_or_default().into())
 }
 
 async fn commit_here<E: Effects>(shard: &Rc<ShardServices<E>>, body: &[u8]) -> Result<(), ControllerError> {

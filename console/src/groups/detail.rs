@@ -61,7 +61,7 @@ impl Snapshot {
         }
         let is_shared = description.kind == Kind::Share;
         for (key, offset) in groups::committed(brokers, name)? {
-            partitions.entry(key).or_default().committed = Some(offset).filter(|_| !is_shared);
+            partitions.entry(key).or_default().committed = (!is_shared).then_some(offset);
         }
         if is_shared {
             for (key, (start, lag)) in share_groups::progress(brokers, name).unwrap_or_default() {

@@ -53,7 +53,7 @@ struct Cursor {
 impl Cursor {
     fn encode(reader: &Reader<'_>, is_tail: bool, spans: Vec<Span>) -> Result<String> {
         let cursor = Self { version: CURSOR_VERSION, topic_id: reader.layout.id.0, is_tail, spans };
-        Ok(URL_SAFE_NO_PAD.encode(postcard::to_stdvec(&cursor).map_err(Error::internal)?))
+        Ok(URL_SAFE_NO_PAD.encode(postcard::to_vec(&cursor).map_err(Error::internal)?))
     }
 
     fn decode(reader: &Reader<'_>, text: &str) -> Result<Self> {

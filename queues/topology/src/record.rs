@@ -125,7 +125,7 @@ impl Record {
 pub fn encode(value: &impl Serialize) -> Bytes {
     let mut out = Vec::with_capacity(128);
     out.push(FORMAT);
-    postcard::to_extend(value, out).expect("all sequences have a known length").into()
+    postcard::serialize_with_flavor(value, out).expect("all sequences have a known length").into()
 }
 
 /// The reverse of [`encode`].
@@ -141,8 +141,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, FormatError> {
 }
 
 pub(crate) fn encoded_len(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default())
-        .expect("all sequences have a known length")
+    postcard::serialized_size(value).expect("all sequences have a known length")
 }
 
 /// As many records as a shard handles in one turn.

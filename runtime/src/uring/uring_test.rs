@@ -491,7 +491,7 @@ fn a_storm_of_dying_connections_is_survived() {
         let address = listener.local_addr();
         let accepting = effects.clone();
         effects.spawn(async move {
-            for round in 0.. {
+            for round in (0..3).cycle() {
                 let stream = listener.accept().await.unwrap();
                 let sender = stream.clone();
                 accepting.spawn(async move {
@@ -499,7 +499,7 @@ fn a_storm_of_dying_connections_is_survived() {
                 });
                 accepting.spawn(async move {
                     let _gone = stream.recv(BytesMut::with_capacity(4096)).await;
-                    if round % 3 == 0 {
+                    if round == 0 {
                         stream.shutdown();
                     }
                 });

@@ -198,7 +198,7 @@ impl Device {
     ) -> Option<Monotonic> {
         let start = |next| Monotonic(next).max(within.start);
         let reserve = |next| (start(next) < within.end).then(|| (start(next) + spacing).0);
-        self.next_checkpoint.fetch_update(Relaxed, Relaxed, reserve).ok().map(start)
+        self.next_checkpoint.try_update(Relaxed, Relaxed, reserve).ok().map(start)
     }
 
     /// The least time between two journal entries that a set limit allows.

@@ -127,7 +127,7 @@ pub(crate) fn decode(snapshot: &[u8], batches: Option<&[u8]>) -> Option<Producer
         return None;
     }
     let mut state = ProducerState::default();
-    for bytes in entries.chunks_exact(ENTRY_SIZE) {
+    for bytes in entries.as_chunks::<ENTRY_SIZE>().0 {
         let (id, entry) = decode_entry(bytes);
         *state.producers.get_or_insert_with(id, || entry) = entry;
     }
@@ -160,7 +160,7 @@ pub(crate) fn decode_batches(bytes: &[u8]) -> Option<Vec<(ProducerId, Recent)>> 
             return None;
         }
         let (batches, behind) = behind.split_at_checked(number * BATCH_SIZE)?;
-        let batch = |bytes: &[u8]| BatchMetadata {
+        let batch = |bytes: &[u8; BATCH_SIZE]| BatchMetadata {
             last_sequence: Sequence(int(bytes, 0)),
             last_offset: Offset(long(bytes, 4)),
             offset_delta: int(bytes, 12),
@@ -169,7 +169,7 @@ pub(crate) fn decode_batches(bytes: &[u8]) -> Option<Vec<(ProducerId, Recent)>> 
         let recent = Recent {
             epoch: ProducerEpoch(i16::from_be_bytes([entry[8], entry[9]])),
             last_append_ms: long(entry, 10),
-            older: batches.chunks_exact(BATCH_SIZE).map(batch).collect(),
+            older: batches.as_chunks().0.iter().map(batch).collect(),
         };
         entries.push((ProducerId(long(entry, 0)), recent));
         rest = behind;

@@ -25,7 +25,7 @@ impl OffsetIndex {
     /// behind `position_end`.
     pub(crate) fn parse(base: Offset, bytes: &[u8], offset_end: Offset, position_end: u64) -> Self {
         let mut index = Self::new(base);
-        for entry in bytes.chunks_exact(Self::ENTRY_SIZE) {
+        for entry in bytes.as_chunks::<{ Self::ENTRY_SIZE }>().0 {
             let relative = u32::from_be_bytes([entry[0], entry[1], entry[2], entry[3]]);
             let position = u32::from_be_bytes([entry[4], entry[5], entry[6], entry[7]]);
             let rises = index.entries.last().is_none_or(|&(r, p)| relative > r && position > p);

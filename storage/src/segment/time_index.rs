@@ -33,7 +33,7 @@ impl TimeIndex {
     /// What a file holds, up to the first entry that cannot be.
     pub(crate) fn parse(base: Offset, bytes: &[u8], offset_end: Offset) -> Self {
         let mut index = Self::new(base);
-        for entry in bytes.chunks_exact(Self::ENTRY_SIZE) {
+        for entry in bytes.as_chunks::<{ Self::ENTRY_SIZE }>().0 {
             let (timestamp, relative) = entry.split_at(8);
             let timestamp = i64::from_be_bytes(timestamp.try_into().expect("split at 8"));
             let relative = u32::from_be_bytes(relative.try_into().expect("12 - 8 bytes"));

@@ -22,7 +22,7 @@ pub(crate) trait Document: Serialize + DeserializeOwned + Send + 'static {
 
     /// The checksum covers the key, so that the bytes of another object are refused too.
     fn encode(&self, key: &str) -> Bytes {
-        seal(postcard::to_extend(self, vec![VERSION]).expect("it is plain data"), key)
+        seal(postcard::serialize_with_flavor(self, vec![VERSION]).expect("it is plain data"), key)
     }
 
     fn decode(bytes: &[u8], key: &str) -> Result<Self> {

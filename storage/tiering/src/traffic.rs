@@ -44,7 +44,7 @@ impl Flow {
         let cost = bytes.saturating_mul(SECOND_NS).checked_div(rate).unwrap_or(0);
         let turn = self
             .free_at_ns
-            .fetch_update(Relaxed, Relaxed, |at| Some(at.max(now).saturating_add(cost)))
+            .try_update(Relaxed, Relaxed, |at| Some(at.max(now).saturating_add(cost)))
             .unwrap_or(now);
         while clock.now().0 < turn && self.bytes_per_s.load(Relaxed) == rate {
             clock.sleep_until(Monotonic(turn.min(clock.now().0 + SECOND_NS))).await;

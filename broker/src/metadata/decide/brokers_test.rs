@@ -99,7 +99,7 @@ impl Cluster {
     /// What the leader of a partition of "three" asks for to have these members.
     fn isr_of(&self, index: i32, members: &[i32]) -> Alteration {
         let partition = self.partition("three", index);
-        let said = |id| Some(self.epoch(id)).filter(|_| partition.leader.0 != id);
+        let said = |id| (partition.leader.0 != id).then_some(self.epoch(id));
         Alteration::Isr {
             proposal: IsrProposal {
                 leader_epoch: partition.leader_epoch,

@@ -65,7 +65,7 @@ impl Gateway {
 async fn look_up<E: Effects>(shard: &Rc<ShardServices<E>>, address: QueueRef, suffix: &[u8]) -> bool {
     let StoreId::Local(gateway) = address.store else { return false };
     let place = Place::Shard(NodeId(gateway.node), gateway.shard);
-    let request = [&postcard::to_stdvec(&address).expect("plain numbers"), suffix].concat().into();
+    let request = [&postcard::to_vec(&address).expect("plain numbers"), suffix].concat().into();
     pipes::is_alive(&shard.image(), gateway)
         && pipes::call(shard, place, Service::Gateway, request, LOOKUP_TIMEOUT)
             .await

@@ -107,7 +107,7 @@ async fn admit<E: Effects>(
 }
 
 async fn count_in_cluster<E: Effects>(shard: &Rc<ShardServices<E>>, subject: &Subject) -> Counts {
-    let (image, request) = (shard.image(), Bytes::from(postcard::to_stdvec(subject).unwrap_or_default()));
+    let (image, request) = (shard.image(), Bytes::from(postcard::to_vec(subject).unwrap_or_default()));
     let others = image.brokers().filter(|it| !it.is_fenced && it.id != shard.identity.node_id);
     let calls = others
         .map(|it| pipes::call(shard, Place::Broker(it.id), Service::Limits, request.clone(), COUNT_TIMEOUT));
@@ -134,6 +134,6 @@ pub(crate) fn answer_peer<E: Effects>(
 ) -> LocalBoxFuture<'static, Bytes> {
     Box::pin(async move {
         let Ok(subject) = postcard::from_bytes(&request) else { return Bytes::new() };
-        postcard::to_stdvec(&count_in_broker(&shard, subject).await).unwrap_or_default().into()
+        postcard::to_vec(&count_in_broker(&shard, subject).await).unwrap_or_default().into()
     })
 }

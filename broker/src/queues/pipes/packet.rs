@@ -207,7 +207,7 @@ pub(super) fn encode(packets: &mut VecDeque<Packet>) -> Vec<Bytes> {
         copied_bytes += 64;
         header.packets.push(packet);
     }
-    let encoded = postcard::to_io(&header, Vec::with_capacity(copied_bytes));
+    let encoded = postcard::serialize_with_flavor(&header, Vec::with_capacity(copied_bytes));
     parts[0] = seal(&encoded.expect("writing to memory does not fail"));
     parts
 }
@@ -233,8 +233,7 @@ fn split_answer(event: &mut FromStore) -> Option<FromStore> {
     let mut bytes = 0;
     let first_beyond = outcomes.iter().position(|(_, outcome)| {
         let is_full = bytes >= FRAME_BYTES;
-        bytes +=
-            postcard::serialize_with_flavor(outcome, postcard::ser_flavors::Size::default()).unwrap_or(0);
+        bytes += postcard::serialized_size(outcome).unwrap_or(0);
         is_full
     })?;
     let outcomes = outcomes.split_off(first_beyond);

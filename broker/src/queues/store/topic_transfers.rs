@@ -136,7 +136,7 @@ impl Producer {
     }
 
     fn encode(&self) -> anyhow::Result<Vec<u8>> {
-        Ok(postcard::to_extend(self, vec![VERSION])?)
+        Ok(postcard::serialize_with_flavor(self, vec![VERSION])?)
     }
 
     /// The batches of the next round.

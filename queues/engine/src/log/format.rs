@@ -102,7 +102,8 @@ pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
 
 #[inline]
 pub(crate) fn put<T: Serialize + ?Sized>(value: &T, out: &mut Vec<u8>) {
-    postcard::to_io(value, out).expect("all lengths are known, and writing to memory does not fail");
+    postcard::serialize_with_flavor(value, out)
+        .expect("all lengths are known, and writing to memory does not fail");
 }
 
 /// Encode a batch. Also returns where each of `values` is in it.

@@ -97,7 +97,7 @@ fn a_transaction_decodes_unless_it_is_nested() {
         settle(QueueId(4), EntryId(5), Settlement::Fail),
     ];
     let decoded =
-        |command: &Command| postcard::from_bytes::<Command>(&postcard::to_stdvec(command).unwrap()).ok();
+        |command: &Command| postcard::from_bytes::<Command>(&postcard::to_vec(command).unwrap()).ok();
     let flat = Command::Transaction(parts);
     assert_eq!(decoded(&flat).as_ref(), Some(&flat));
     assert_eq!(decoded(&Command::Transaction(vec![flat])), None);

@@ -24,7 +24,8 @@ fn delivers_once(seed: u64) -> bool {
         |of, filter, options: Option<_>| options.map_or_else(|| remove(of, filter), |it| put(of, filter, it));
     for _ in 0..20 {
         let filter = pick(random, &["a/#", "a/+"]);
-        let options = Some(at(random.u8(..3))).filter(|_| filter == "a/#" || random.bool());
+        let options = at(random.u8(..3));
+        let options = (filter == "a/#" || random.bool()).then_some(options);
         for step in 0..5 {
             let version = broker.table.version();
             match step {

@@ -47,7 +47,7 @@ impl FlushDebt {
     pub(super) fn note_journaled(&self, bytes: u64) {
         // Flushes may run a quarter faster than appends, so they catch up.
         let repay = |debt: u64| (debt > 0).then(|| debt.saturating_sub(bytes + bytes / 4));
-        let _had_none = self.0.fetch_update(Relaxed, Relaxed, repay);
+        let _had_none = self.0.try_update(Relaxed, Relaxed, repay);
     }
 
     pub(super) fn note_flush(&self, bytes: u64) {

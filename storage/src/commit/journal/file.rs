@@ -98,7 +98,7 @@ impl<E: Effects> JournalFile<E> {
     pub(super) fn prepare(self: &Arc<Self>, shard: &Rc<StorageShard<E>>) {
         let now = shard.effects.clock().now();
         let begin = |from| (from <= now.0 && shard.disk_full.get().is_none()).then_some(u64::MAX);
-        if self.next_attempt.fetch_update(Relaxed, Relaxed, begin).is_err() {
+        if self.next_attempt.try_update(Relaxed, Relaxed, begin).is_err() {
             return;
         }
         let (this, there) = (Arc::clone(self), Rc::clone(shard));

@@ -77,7 +77,7 @@ async fn visit<E: Effects>(
     for index in 0..shard.placement.shards() {
         let (filter, reason, places) =
             (filter.clone(), reason.clone(), Listed::CONNECTIONS_MAX - all.connections.len());
-        let skipped = Some(own.1).filter(|_| own.0 == index);
+        let skipped = (own.0 == index).then_some(own.1);
         let visiting = move |shard| async move {
             clients::visit(&shard, &filter, skipped, reason.as_deref(), places).await
         };

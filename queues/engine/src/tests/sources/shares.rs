@@ -88,7 +88,7 @@ fn the_size_of_a_feed_includes_its_runs_whether_locked_or_not() {
     let feed = ShareFeed { runs: vec![ShareRun::default(); 100], ..ShareFeed::default() };
     for op in [ShareOp::Feed(feed.clone()), ShareOp::FeedLocked { member: 1, feed }] {
         let step = TopicCommand::Share(share_key(""), ShareCommand::Step(ShareEpochs::default(), vec![op]));
-        assert!(step.bytes_without_messages() >= postcard::to_extend(&step, Vec::new()).unwrap().len());
+        assert!(step.bytes_without_messages() >= postcard::to_vec(&step).unwrap().len());
     }
 }
 
