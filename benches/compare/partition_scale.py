@@ -5,10 +5,9 @@ response, until the last partition has acknowledged a record, and until /health/
 """
 # The modules that bench-compare shares with this one have no annotations.
 # mypy: allow-untyped-calls
-import os
-import select
 import signal
 import subprocess
+import threading
 import time
 
 from paired import Build, Table, benchmark, parser_for
@@ -30,9 +29,10 @@ def stop(build: Build) -> float:
     assert process is not None
     process.send_signal(signal.SIGTERM)
     # Popen.wait with a timeout polls, which would add up to 50 ms.
-    with open(os.pidfd_open(build.pid), "rb") as ended:
-        has_ended = select.select([ended], [], [], STOP_SECONDS_MAX)[0]
-    if not has_ended or process.wait() != 0:
+    waiter = threading.Thread(target=process.wait, daemon=True)
+    waiter.start()
+    waiter.join(STOP_SECONDS_MAX)
+    if process.returncode != 0:
         raise SystemExit("the broker did not stop cleanly")
     return time.monotonic() - began
 

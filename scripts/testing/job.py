@@ -32,7 +32,7 @@ class Result:
     cpu_seconds: float = 0
 
     @classmethod
-    def of(cls, log: str, status: int, may_skip_all: bool) -> "Result":
+    def of(cls, log: str, status: int, may_skip_all: bool) -> Result:
         """Adds up the counts of cargo test and the lines `N passed, N failed`. A step without any counts as one case."""
         rows = re.findall(r"^test result: \w+\. (\d+) passed; (\d+) failed()", log, re.MULTILINE)
         rows += re.findall(r"^(\d+) passed, (\d+) failed(?:, (\d+) skipped)?$", log, re.MULTILINE)

@@ -45,7 +45,7 @@ class Table:
     units: dict[str, list[str]]
 
     @classmethod
-    def parse(cls, text: str) -> "Table":
+    def parse(cls, text: str) -> Table:
         document = tomllib.loads(text)
         groups = document.pop("groups", {})
         units = document.pop("units", {})
@@ -62,7 +62,7 @@ class Table:
         return cls(steps, groups, units)
 
     @classmethod
-    def read(cls) -> "Table":
+    def read(cls) -> Table:
         return cls.parse((ROOT / "scripts/steps.toml").read_text())
 
     @property

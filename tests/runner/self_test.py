@@ -2,7 +2,6 @@
 import contextlib
 import os
 import pathlib
-import select
 import sys
 import tempfile
 import time
@@ -128,8 +127,11 @@ class Jobs(unittest.TestCase):
     def test_a_process_that_leaves_the_group_is_killed(self):
         job = Job(Step("step", "", ["""setsid --wait sh -c 'sleep 600 & echo $!'"""]), [], 0, 1)
         self.assertEqual(finish(job).verdict, "ok")
-        with contextlib.suppress(ProcessLookupError):
-            self.assertTrue(select.select([os.pidfd_open(int(job.log.read_text()))], [], [], 30)[0], "it still runs")
+        status, deadline = pathlib.Path(f"/proc/{int(job.log.read_text())}/status"), time.monotonic() + 30
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            while "(zombie)" not in status.read_text():
+                self.assertLess(time.monotonic(), deadline, "it still runs")
+                time.sleep(0.01)
 
     def test_a_stopped_step_may_clean_up(self):
         job = Job(Step("step", "", ["""sh -c 'trap "sleep 0.3; echo cleaned; exit" TERM; echo ready; sleep 60 & wait'"""]), [], 0, 1)

@@ -98,7 +98,7 @@ class S3(Server):
 class Azure(Server):
     """Azurite."""
 
-    ENDPOINT, KEY, VERSION = f"http://{OWN_IP}:10000/account", base64.b64encode(SECRET.encode()).decode(), "3.35.0"
+    ENDPOINT, KEY, VERSION = f"http://{OWN_IP}:10000/account", base64.b64encode(SECRET.encode()).decode(), "3.38.0"
 
     def __init__(self, home):
         prefix = families.CACHE / f"azurite-{self.VERSION}"

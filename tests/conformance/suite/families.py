@@ -86,14 +86,15 @@ def chromium():
 def python(driver, variant=""):
     """`variant` is "-old" for the older releases of the clients."""
     requirements, venv = DRIVERS / f"requirements{variant}.txt", CACHE / f"py{variant}"
+    # The older releases have no wheels for Python 3.14 or later, so they run on Debian's Python.
+    interpreter = "/usr/bin/python3" if variant == "-old" else sys.executable
 
     def install():
-        need("python3", "python3")
-        if subprocess.run([sys.executable, "-c", "import ensurepip"], capture_output=True, check=False).returncode:
+        if not os.path.exists(interpreter) or subprocess.run([interpreter, "-c", "import ensurepip"], capture_output=True, check=False).returncode:
             apt_install("python3-venv")
-        run([sys.executable, "-m", "venv", venv])
+        run([interpreter, "-m", "venv", "--clear", venv])
         run([venv / "bin" / "pip", "install", "-q", "-r", requirements])
-    once(venv / ".installed", [requirements], install)
+    once(venv / ".installed", [requirements, HERE.parent.parent / ".python-version"], install)
     return [str(venv / "bin" / "python"), str(DRIVERS / driver)]
 
 
@@ -159,7 +160,7 @@ def sarama_suite():
         module = subprocess.check_output([go_command(), "mod", "download", "-json", "github.com/IBM/sarama"], cwd=DRIVERS / "go")
         source = pathlib.Path(json.loads(module)["Dir"])
         run([go_command(), "test", "-vet=off", "-tags", "functional", "-c", "-o", target / "tests"], cwd=source)
-        run([go_command(), "install", "github.com/Shopify/toxiproxy/v2/cmd/server@v2.5.0"], env=dict(os.environ, GOBIN=str(target)))
+        run([go_command(), "install", "github.com/Shopify/toxiproxy/v2/cmd/server@v2.13.0"], env=dict(os.environ, GOBIN=str(target)))
         text = "".join(path.read_text() for path in sorted(source.glob("functional*_test.go")))
         (target / "names").write_text(" ".join(re.findall(r"^func (Test\w+)\(t ", text, re.M)))
     once(target / ".installed", [DRIVERS / "go" / "go.sum"], install)
@@ -214,11 +215,12 @@ def java_classpath(pom, driver, variant=""):
     source, target = DRIVERS / "java", CACHE / f"{driver}{variant}"
 
     def install():
-        need("javac", "default-jdk-headless")
+        need("javac", "openjdk-25-jdk-headless")
         need("mvn", "maven")
+        shutil.rmtree(target / "libs", ignore_errors=True)
         run(["mvn", "-q", "-B", "-f", source / pom, "dependency:copy-dependencies",
              f"-DoutputDirectory={target / 'libs'}"])
-        run(["javac", "-nowarn", "-d", target / "classes", "-cp", f"{target / 'libs'}/*", source / f"{driver}.java"])
+        run(["javac", "--release", "25", "-nowarn", "-d", target / "classes", "-cp", f"{target / 'libs'}/*", source / f"{driver}.java"])
     once(target / ".installed", [source / pom, source / f"{driver}.java"], install)
     return f"{target / 'classes'}:{target / 'libs'}/*"
 
@@ -244,13 +246,14 @@ def platform(main, *arguments):
 
 def schema_registry():
     """The jar of Apicurio Registry; Confluent's is not on Maven Central."""
-    target = CACHE / "apicurio"
+    version = "3.3.3"
+    target = CACHE / f"apicurio-{version}"
 
     def install():
-        run([need("mvn", "maven"), "-q", "-B", "dependency:copy", "-Dartifact=io.apicurio:apicurio-registry-app:3.0.9:tar.gz:all", f"-DoutputDirectory={target}"], cwd=target)
+        run([need("mvn", "maven"), "-q", "-B", "dependency:copy", f"-Dartifact=io.apicurio:apicurio-registry-app:{version}:tar.gz:all", f"-DoutputDirectory={target}"], cwd=target)
         run(["tar", "xf", next(target.glob("*.tar.gz"))], cwd=target)
     once(target / ".installed", [], install)
-    return str(next(target.rglob("*-runner.jar")))
+    return str(target / "quarkus-run.jar")
 
 
 def tool_command():

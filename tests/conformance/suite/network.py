@@ -12,7 +12,7 @@ import sys
 from .disk import run
 from .families import need
 
-CLONE_NEWNET, PIDFD_GETFD = 0x40000000, 438
+CLONE_NEWNET, PIDFD_OPEN, PIDFD_GETFD = 0x40000000, 434, 438
 # Frames for this address reach nobody, and nobody says so.
 NOBODY = "02:00:00:00:00:ff"
 OWN_IP = "10.77.0.254"
@@ -58,7 +58,10 @@ class Host:
     @staticmethod
     def reset(pid):
         """Resets all connections of a process; returns how many there were. `ss --kill` needs more of the kernel."""
-        libc, process, count = ctypes.CDLL(None), os.pidfd_open(pid), 0
+        libc, count = ctypes.CDLL(None, use_errno=True), 0
+        # Builds of Python with old kernel headers lack os.pidfd_open.
+        if (process := libc.syscall(PIDFD_OPEN, pid, 0)) < 0:
+            raise OSError(ctypes.get_errno(), f"pidfd_open({pid}) failed")
         for number in os.listdir(f"/proc/{pid}/fd"):
             if (descriptor := libc.syscall(PIDFD_GETFD, process, int(number), 0)) < 0:
                 continue

@@ -75,7 +75,7 @@ class ConfiguredKafka(Configured):
 def make_stores(home):
     """ca.pem, and for `broker` and `ann` a PEM key and certificate and a PKCS12 store. Also broker.jks and trust.jks."""
     families.need("openssl", "openssl")
-    families.need("keytool", "default-jdk-headless")
+    families.need("keytool", "openjdk-25-jdk-headless")
     run("openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=ca", "-keyout", home / "ca.key", "-out", home / "ca.pem")
     for name in ("broker", "ann"):
         key, certificate = home / f"{name}.key", home / f"{name}.pem"

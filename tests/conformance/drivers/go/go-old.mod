@@ -1,7 +1,7 @@
 // Older releases of the Go clients, for tests/conformance/kafka/stored-shapes.
 module conformance
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/IBM/sarama v1.45.0

@@ -1,5 +1,3 @@
-import com.fasterxml.jackson.databind.JsonNode;
-import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
@@ -36,6 +34,8 @@ import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import tools.jackson.databind.JsonNode;
+import tools.jackson.databind.ObjectMapper;
 
 /**
  * Apache Kafka's own Java clients. One JSON command per input line, one JSON reply per output line; the commands are
@@ -77,12 +77,12 @@ public final class Driver {
     }
 
     private Object run(JsonNode command) throws Exception {
-        String topic = command.path("topic").asText();
-        return switch (command.get("op").asText()) {
+        String topic = command.path("topic").asString();
+        return switch (command.get("op").asString()) {
             case "hello" -> Map.of("client", "Apache Kafka Java " + version(), "cannot", List.of());
             case "produce" -> produce(topic, command);
             case "stream" -> stream(topic, command);
-            case "transact" -> transact(topic, command.get("group").asText(), command.get("count").asInt());
+            case "transact" -> transact(topic, command.get("group").asString(), command.get("count").asInt());
             case "consume" -> consume(topic, command);
             case "group" -> group(topic, command);
             case "offset" -> offset(topic, command);
@@ -93,7 +93,7 @@ public final class Driver {
             case "partitions" -> Map.of("partitions",
                 get(admin.describeTopics(List.of(topic)).allTopicNames()).get(topic).partitions().size());
             case "topics" -> Map.of("topics", get(admin.listTopics().names()));
-            case "config" -> config(topic, command.get("name").asText());
+            case "config" -> config(topic, command.get("name").asString());
             case "alter" -> alter(topic, command);
             default -> throw new IllegalArgumentException("no operation " + command.get("op"));
         };
@@ -119,7 +119,7 @@ public final class Driver {
         settings.put("bootstrap.servers", bootstrap);
         settings.put("acks", "all");
         settings.put("linger.ms", 20);
-        settings.put("compression.type", command.get("codec").asText());
+        settings.put("compression.type", command.get("codec").asString());
         settings.put("enable.idempotence", command.path("idempotent").asBoolean());
         settings.put("max.block.ms", 1000 * command.path("timeout_s").asInt(TIMEOUT_MS / 1000));
         settings.put("request.timeout.ms", TIMEOUT_MS / 2);
@@ -135,7 +135,7 @@ public final class Driver {
                 var record = new ProducerRecord<>(topic, partition < 0 ? null : partition, timestamp,
                     decode(from.get("k")), decode(from.get("v")));
                 for (JsonNode header : from.path("h")) {
-                    record.headers().add(header.get(0).asText(), decode(header.get(1)));
+                    record.headers().add(header.get(0).asString(), decode(header.get(1)));
                 }
                 sent.add(producer.send(record));
             }
@@ -179,7 +179,7 @@ public final class Driver {
         settings.put("delivery.timeout.ms", 120_000);
         settings.put("reconnect.backoff.max.ms", 200);
         int partition = command.get("partition").asInt();
-        Path until = Path.of(command.get("until").asText());
+        Path until = Path.of(command.get("until").asString());
         List<Future<RecordMetadata>> sent = new ArrayList<>();
         List<Integer> failed = new ArrayList<>();
         try (var producer = new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
@@ -264,7 +264,7 @@ public final class Driver {
     }
 
     private Object group(String topic, JsonNode command) {
-        try (KafkaConsumer<byte[], byte[]> consumer = consumer(command.get("group").asText())) {
+        try (KafkaConsumer<byte[], byte[]> consumer = consumer(command.get("group").asString())) {
             consumer.subscribe(List.of(topic));
             var records = poll(consumer, command.get("count").asInt());
             Map<TopicPartition, OffsetAndMetadata> ends = new HashMap<>();
@@ -285,7 +285,7 @@ public final class Driver {
 
     private Object create(String topic, JsonNode command) throws Exception {
         Map<String, String> configs = new HashMap<>();
-        command.get("configs").fields().forEachRemaining(entry -> configs.put(entry.getKey(), entry.getValue().asText()));
+        command.get("configs").properties().forEach(entry -> configs.put(entry.getKey(), entry.getValue().asString()));
         NewTopic one = new NewTopic(topic, command.get("partitions").asInt(), (short) 1).configs(configs);
         return done(admin.createTopics(List.of(one)).all());
     }
@@ -299,14 +299,14 @@ public final class Driver {
     }
 
     private Object alter(String topic, JsonNode command) throws Exception {
-        ConfigEntry entry = new ConfigEntry(command.get("name").asText(), command.get("value").asText());
+        ConfigEntry entry = new ConfigEntry(command.get("name").asString(), command.get("value").asString());
         Collection<AlterConfigOp> changes = List.of(new AlterConfigOp(entry, AlterConfigOp.OpType.SET));
         ConfigResource resource = new ConfigResource(ConfigResource.Type.TOPIC, topic);
         return done(admin.incrementalAlterConfigs(Map.of(resource, changes)).all());
     }
 
     private static byte[] decode(JsonNode text) {
-        return text == null || text.isNull() ? null : Base64.getDecoder().decode(text.asText());
+        return text == null || text.isNull() ? null : Base64.getDecoder().decode(text.asString());
     }
 
     private static String encode(byte[] data) {

@@ -7,7 +7,7 @@ import re
 from .. import families
 from ..broker import ROOT
 from ..releases import published
-from ..report import check, check_equal
+from ..report import Skipped, check, check_equal
 from ..secured import run
 from .common import (
     VERSION,
@@ -23,7 +23,7 @@ from .common import (
     with_file,
 )
 
-AARCH64, CROSS_RUST = "aarch64-unknown-linux-gnu", "1.94.0"
+AARCH64, CROSS_RUST = "aarch64-unknown-linux-gnu", "1.96.0"
 VALIDATE_SBOM = """
 import sys
 from cyclonedx.schema import SchemaVersion
@@ -71,6 +71,8 @@ def shipped_deb(home):
     profdata = pathlib.Path(run("rustc", "--print=target-libdir").strip()).parent / "bin/llvm-profdata"
     if not profdata.exists():
         llvm = re.search(r"LLVM version: (\d+)", run("rustc", "-vV"))[1]
+        if not run("apt-cache", "search", "--names-only", f"^llvm-{llvm}$"):
+            raise Skipped(f"needs llvm-profdata {llvm}: run `rustup component add llvm-tools`")
         profdata = families.need(f"llvm-profdata-{llvm}", f"llvm-{llvm}")
     build(ROOT / "scripts/package", "deb", "--profdata", profdata, "--out", home, "--uncompressed")
     [archive] = home.glob("millrace_*.deb")
@@ -98,9 +100,13 @@ def cargo_package(home):
 def aarch64(home):
     """qemu-user has no io_uring, so the broker falls back to epoll."""
     linker = families.need("aarch64-linux-gnu-gcc", "gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross")
-    qemu, path = families.need("qemu-aarch64", "qemu-user"), os.environ["PATH"]
+    qemu, options = families.need("qemu-aarch64", "qemu-user"), []
+    environment = {"CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER": linker}
     if not pathlib.Path(run("rustc", "--print=target-libdir", "--target", AARCH64).strip()).exists():
-        parts = ("rust", "rust-std-x86_64-unknown-linux-gnu", f"rust-std-{AARCH64}")
-        path = f"{from_conda('rust-aarch64', *(f'{it}={CROSS_RUST}' for it in parts))}:{path}"
-    target = cargo(home, "build", "-pmillrace", "--target", AARCH64, PATH=path, CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=linker)
+        # Without `rustup target add`, an older compiler from conda-forge builds the target's standard library.
+        parts = ("rust", "rust-std-x86_64-unknown-linux-gnu", "rust-src")
+        programs = from_conda("rust-aarch64", *(f"{it}={CROSS_RUST}" for it in parts))
+        environment |= {"PATH": f"{programs}:{os.environ['PATH']}", "RUSTC_BOOTSTRAP": "1"}
+        options = ["-Zbuild-std", "--ignore-rust-version"]
+    target = cargo(home, "build", "-pmillrace", "--target", AARCH64, *options, **environment)
     serves(home, target / AARCH64 / "debug/millrace", [qemu, "-L", "/usr/aarch64-linux-gnu"])
