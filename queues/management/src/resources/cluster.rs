@@ -24,8 +24,10 @@ const DEPRECATED_FEATURES: [(&str, &str, bool); 4] = [
     ("classic_queue_mirroring", "The policy keys ha-*", false),
     ("global_qos", "One prefetch limit for all consumers of a channel", true),
     ("ram_node_type", "Nodes that keep their metadata only in memory", false),
-    ("transient_nonexcl_queues", "Queues that are neither durable nor exclusive", true),
+    TRANSIENT_QUEUES,
 ];
+const TRANSIENT_QUEUES: (&str, &str, bool) =
+    ("transient_nonexcl_queues", "Queues that are neither durable nor exclusive", true);
 
 pub(crate) fn node_name(id: i32) -> String {
     format!("millrace@{id}")
@@ -151,6 +153,17 @@ pub(crate) fn enable_feature_flag(call: &Call<'_>) -> Result<Reply> {
 }
 
 pub(crate) fn deprecated_features(call: &Call<'_>) -> Result<Reply> {
+    list_deprecated(call, DEPRECATED_FEATURES.to_vec())
+}
+
+/// Only the use of transient queues is detected.
+pub(crate) fn used_deprecated_features(call: &Call<'_>) -> Result<Reply> {
+    let queues = queues::visible(call, &call.vhosts()?)?;
+    let is_used = queues.iter().any(|queue| !queue.spec.durable && !queue.spec.exclusive);
+    list_deprecated(call, if is_used { vec![TRANSIENT_QUEUES] } else { Vec::new() })
+}
+
+fn list_deprecated(call: &Call<'_>, features: Vec<(&str, &str, bool)>) -> Result<Reply> {
     let render = |&(name, description, works): &(&str, &str, bool)| {
         let (state, phase) =
             if works { ("permitted", "permitted_by_default") } else { ("denied", "removed") };
@@ -159,5 +172,5 @@ pub(crate) fn deprecated_features(call: &Call<'_>) -> Result<Reply> {
             "provided_by": "millrace", "doc_url": "",
         })
     };
-    call.list(DEPRECATED_FEATURES.to_vec(), |feature| feature.0.into(), render)
+    call.list(features, |feature| feature.0.into(), render)
 }
