@@ -1,6 +1,5 @@
 """Paho and librdkafka clients for MQTT sessions, schedule topics, share groups and bridges. bridge_ledger.py checks their history."""
 import collections
-import contextlib
 import importlib
 import itertools
 import random
@@ -24,9 +23,9 @@ from .bridge_ledger import (
     Message,
     violations,
 )
-from .cluster import until
+from .cluster import wait_for_backlog
 from .families import DRIVERS
-from .report import Failure, check
+from .report import check
 from .topic_clients import client_module, create, kafka
 
 sys.path.append(str(DRIVERS.parent))
@@ -267,8 +266,8 @@ class BridgeLoad:
 
     def judge(self, stop):
         """After `drain`: waits for the last messages, calls `stop` with the clients and checks the history. Returns a summary."""
-        with contextlib.suppress(Failure):
-            until("all messages", lambda: "lost" not in violations(self.messages, self.arrivals[:]), 60 + len(self.messages) / 1000, 0.2)
+        wait_for_backlog(lambda: "lost" not in violations(self.messages, self.arrivals[:]),
+                         lambda: len({(it.sink, it.number) for it in self.arrivals[:]}), 0.2)
         stop(self.clients)
         broken = [f"{len(found)} {rule}, such as {found[:3]}" for rule, found in violations(self.messages, self.arrivals).items()]
         check(not broken, "\n".join(broken))

@@ -1,4 +1,5 @@
 """Several brokers, each on a host of its own (network.py): Millrace's, or Apache Kafka's to compare with."""
+import contextlib
 import json
 import pathlib
 import shutil
@@ -34,6 +35,19 @@ def until(what, condition, patience_s=120, pause_s=0.1):
         check(time.monotonic() < deadline, f"not within {patience_s} s: {what}")
         time.sleep(pause_s)
     return found
+
+
+def wait_for_backlog(is_complete, arrived, pause_s=0.1):
+    """Returns when `is_complete`, or after a minute in which the count of distinct messages, `arrived`, has not grown.
+
+    A deadline for the whole backlog would report a busy machine's last messages as lost.
+    """
+    before = None
+    while (count := arrived()) != before:
+        before = count
+        with contextlib.suppress(Failure):
+            until("all messages", is_complete, 60, pause_s)
+            return
 
 
 def go_on(load):

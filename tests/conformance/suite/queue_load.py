@@ -6,7 +6,7 @@ import threading
 import time
 
 from . import amqp
-from .cluster import until
+from .cluster import until, wait_for_backlog
 from .queue_ledger import DEAD, DELAYED, EXPIRING, Ledger
 from .report import Failure, check
 
@@ -190,8 +190,7 @@ class Load:
             is_idle = before == [consumer.rounds for consumer in self.consumers]
             return is_idle and not Ledger(self.history[:]).lost_messages()
         # The verdict below names the messages that are still missing.
-        with contextlib.suppress(Failure):
-            until("all messages", is_complete, 60 + len(self.history) / 5000)
+        wait_for_backlog(is_complete, lambda: len({event[2] for event in self.history[:] if event[0] == "deliver"}))
         self.stop(self.consumers)
         ledger = Ledger(self.history)
         broken = [f"{len(found)} {rule}, such as {found[:5]}" for rule, found in ledger.violations().items()]
