@@ -156,11 +156,12 @@ impl Victim {
         let is_placed = |it: &PartitionImage| {
             it.replicas == replicas && it.isr.len() == replicas.len() && it.moves.is_none()
         };
-        // The controller gives an internal topic its replicas back, which may happen between two looks.
+        // Every 10 s the controller gives an internal topic its replicas back, which may happen between two looks. A retry after the
+        // same interval would miss in the same way.
         let clock = client.stage.world.clock();
         loop {
             admin.carry_out(&reassign).await;
-            let again = clock.now() + Duration::from_secs(10);
+            let again = clock.now() + Duration::from_secs(5);
             self.until(client, |it| is_placed(it) || (it.moves.is_none() && clock.now() > again)).await;
             if is_placed(&self.state(client)) {
                 return;
