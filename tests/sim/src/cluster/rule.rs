@@ -1,7 +1,8 @@
 //! **Invariants** of the durability rule, looked at behind every step of every replica, and of the metadata, behind every image:
 //!
 //! - an epoch has one leader, in one life of its broker; a term has one active controller;
-//! - a high watermark does not fall within a life, a view not at all, and a view is of a log that is durable up to its epoch's start;
+//! - a high watermark does not fall within a life, except when a repair reopens a follower's log;
+//! - a view does not fall at all, and is of a log that is durable up to its epoch's start;
 //! - what was acknowledged is in the log of every later leader, and of whoever may be elected;
 //! - it is durable, under a view of its epoch or a later one, in as many of the directories on record as the record says; none of them is
 //!   deleted, and those of the ISR are among them;
@@ -140,8 +141,9 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
                 .hosted(key.topic, key.partition)
                 .map_or(!is_open && !shard.stopping(), |now| !Rc::ptr_eq(it, &now))
         }) {
-            if !it.log.was_released()
-                && !it.log.was_closed_by_repair()
+            if it.log.was_closed_by_repair() {
+                stage.rule.borrow_mut().see_closed_by_repair(key, directory);
+            } else if !it.log.was_released()
                 && shard
                     .replicas
                     .hosted(key.topic, key.partition)
@@ -245,6 +247,14 @@ impl Rule {
         let first = self.images.entry(end).or_insert_with(|| Arc::clone(&image));
         let is_same = first.topics().eq(image.topics()) && first.brokers().eq(image.brokers());
         if is_same { Ok(()) } else { Err(format!("{node} has other metadata at {end}")) }
+    }
+
+    /// The log is opened again as after a crash, so a follower knows its high watermark only from the last checkpoint.
+    fn see_closed_by_repair(&mut self, key: PartitionKey, directory: DirectoryId) {
+        let replica = self.partitions.entry(key).or_default().replicas.get_mut(&directory);
+        if let Some(follower) = replica.filter(|it| it.leads_in.is_none()) {
+            follower.high_watermark = Offset::ZERO;
+        }
     }
 
     fn see_deleted(&mut self, key: PartitionKey, directory: DirectoryId) -> Result<(), String> {
