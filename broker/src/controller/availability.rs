@@ -3,15 +3,16 @@
 use std::cell::Cell;
 
 use net::protocol::ErrorCode;
-use runtime::Effects;
+use runtime::{Clock, Effects};
 
-use super::{Controller, ControllerHost};
+use super::Controller;
 
 /// Lives on shard 0.
 #[derive(Default)]
 pub(super) struct Availability {
     is_refused: Cell<bool>,
     is_disk_stalled: Cell<bool>,
+    is_metadata_stalled: Cell<bool>,
 }
 
 impl<E: Effects> Controller<E> {
@@ -42,15 +43,34 @@ impl<E: Effects> Controller<E> {
         self.availability.is_disk_stalled.set(is_stalled);
     }
 
-    /// Whether the other live voters are a majority. Only the active controller knows.
-    pub(crate) fn has_quorum_without_self<H: ControllerHost<E>>(&self, host: &H) -> bool {
-        let [voters, _] = self.members().unwrap_or_default();
-        let others = voters.iter().filter(|voter| voter.node_id != host.node_id());
-        others.filter(|voter| self.is_heard(host, voter.node_id)).count() * 2 > voters.len()
+    /// Whether the directory of the metadata log is stalled, so that this node's metadata does not advance.
+    pub(super) fn is_metadata_stalled(&self) -> bool {
+        self.availability.is_metadata_stalled.get()
     }
 
-    /// Ask another voter to become the active controller; each `attempt` picks the next one.
+    /// Record whether that directory is stalled.
+    pub(crate) fn set_metadata_stalled(&self, is_stalled: bool) {
+        self.availability.is_metadata_stalled.set(is_stalled);
+    }
+
+    /// Whether the other voters that reply to this node are a majority. Only the active controller knows.
+    ///
+    /// Their sessions would not tell: a voter that has restarted gets one only after this node has written its registration.
+    pub(crate) fn has_quorum_without_self(&self) -> bool {
+        self.log.quorum().contact().has_quorum_without_self(self.effects.clock().now())
+    }
+
+    /// Ask another voter to become the active controller, unless that would leave the cluster without one. Each `attempt` picks the
+    /// next voter.
     pub(crate) fn transfer_quorum_leadership(&self, attempt: usize) {
-        self.log.transfer_lead(attempt);
+        // A node that is elected, but has not begun its term, renews no leases either.
+        if !self.leads() || self.has_quorum_without_self() {
+            self.log.transfer_lead(attempt);
+        }
+    }
+
+    /// Whether this node is storing a new term or vote. Its metadata does not advance meanwhile.
+    pub(crate) fn is_storing_ballot(&self) -> bool {
+        self.log.quorum().is_storing_ballot()
     }
 }

@@ -93,6 +93,10 @@ impl<E: Effects> Controller<E> {
     /// Tell an observer what is committed behind the entry `index`, as soon as there is something; after a while that there is nothing.
     /// `None` if it had better ask somebody else.
     pub async fn relay(&self, directory: DirectoryId, index: u64) -> Option<Vec<Bytes>> {
+        // It still hears the leader, but would report that nothing has changed.
+        if self.is_metadata_stalled() {
+            return None;
+        }
         self.log.quorum().relay(VoterId::of(directory)?, index, PATIENCE[0]).await
     }
 

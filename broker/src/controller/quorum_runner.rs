@@ -76,6 +76,7 @@ pub(super) struct QuorumRunner<E: Effects> {
     state_file: SmallFile,
     /// What that file says.
     stored_ballot: Cell<Ballot>,
+    is_storing_ballot: Cell<bool>,
     has_diverged: Cell<bool>,
     quorum: RefCell<Quorum>,
     outboxes: Outboxes<E>,
@@ -184,6 +185,7 @@ impl<E: Effects> QuorumRunner<E> {
             snapshots,
             state_file,
             stored_ballot: Cell::new(ballot),
+            is_storing_ballot: Cell::new(false),
             has_diverged: Cell::new(false),
             quorum: RefCell::new(quorum),
             voters: RefCell::new(voters),
@@ -441,6 +443,11 @@ impl<E: Effects> QuorumRunner<E> {
         self.quorum.borrow().standing()
     }
 
+    /// Whether a new ballot is being written to `quorum-state`.
+    pub(super) fn is_storing_ballot(&self) -> bool {
+        self.is_storing_ballot.get()
+    }
+
     /// The member that leads, as far as is known.
     pub(super) fn leader(&self) -> Option<QuorumMember> {
         let leader = self.quorum.borrow().leader()?;
@@ -675,9 +682,11 @@ impl<E: Effects> QuorumRunner<E> {
                 self.forget_behind(id.end);
             }
             if let Some(ballot) = ballot {
+                self.is_storing_ballot.set(true);
                 while let Err(error) = self.write_ballot(ballot).await {
                     self.pause_behind(error).await?;
                 }
+                self.is_storing_ballot.set(false);
                 self.stored_ballot.set(ballot);
             }
             if let Some(end) = cut {

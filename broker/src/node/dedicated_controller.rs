@@ -12,6 +12,7 @@ use runtime::{Clock, Effects};
 use crate::controller::Controller;
 use crate::metadata::MetadataImage;
 use crate::node::address::make_known;
+use crate::node::disk_watch::watch_disks;
 use crate::shard::services::ShardServices;
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,8 +39,11 @@ pub(super) async fn run<E: Effects>(
     if controller.others().await.is_err() || make_known(&services, &controller, &bound).await.is_none() {
         return;
     }
+    services.effects.spawn(watch_disks(Rc::clone(&services), Rc::clone(&controller)));
     while !services.stopping() && !controller.is_leaving() {
-        controller.send_controller_heartbeat(&services).await;
+        if !controller.is_disk_stalled() {
+            controller.send_controller_heartbeat(&services).await;
+        }
         services.effects.clock().sleep(HEARTBEAT_INTERVAL).await;
     }
 }

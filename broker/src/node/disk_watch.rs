@@ -5,7 +5,7 @@
 //!
 //! The broker then transfers the leadership of the quorum and stops sending heartbeats, so the controller fences it and its lease
 //! expires. Resigning partition by partition would not be enough: a broker that cannot write its metadata log never learns of the
-//! new leaders, and would keep directing clients to itself.
+//! new leaders, and would keep directing clients to itself. A dedicated controller does the same.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -70,17 +70,22 @@ impl Stalls {
     }
 }
 
-/// Watch the log directories of a broker in a cluster until it stops; run on shard 0.
+/// Watch the log directories of a node in a cluster until it stops; run on shard 0.
 pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
     let (mut stalls, mut stalled_samples) = (Stalls::default(), 0);
     while !services.stopping() {
         let mut samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
+        // `quorum-state` is no log, and the metadata log gets no appends while it is being written.
+        let quorum_state = Sample { has_pending: controller.is_storing_ballot(), progress: 0 };
+        samples.push((services.identity.directory, quorum_state));
         let full_metadata_log = sample_full_metadata_log(&services, &controller);
         if let Some(metadata) = full_metadata_log {
             samples.retain(|(directory, _)| *directory != services.identity.directory);
             samples.push((services.identity.directory, metadata));
         }
         let stalled = stalls.observe(&samples, services.config().disk_timeout());
+        let is_metadata_stalled = stalled.contains(&services.identity.directory);
+        controller.set_metadata_stalled(is_metadata_stalled);
         let was_out = controller.is_disk_stalled();
         // Once fenced, the broker is in no ISR and has nothing to hand over, but it must stay out.
         let is_out = !stalled.is_empty() && (was_out || can_hand_over(&services, &controller, &stalled));
@@ -88,11 +93,12 @@ pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, cont
         if is_out != was_out {
             report(&services, &stalled, full_metadata_log.is_some());
         }
-        let is_due = is_out && stalled_samples % SAMPLES_PER_TRANSFER == 0;
-        if is_due && controller.leads() && controller.has_quorum_without_self(&services) {
+        // The quorum needs a leader that can write, even if no broker can take this one's partitions.
+        let must_not_lead = is_out || is_metadata_stalled;
+        if must_not_lead && stalled_samples % SAMPLES_PER_TRANSFER == 0 {
             controller.transfer_quorum_leadership(stalled_samples / SAMPLES_PER_TRANSFER);
         }
-        stalled_samples = if is_out { stalled_samples + 1 } else { 0 };
+        stalled_samples = if must_not_lead { stalled_samples + 1 } else { 0 };
         services.effects.clock().sleep(INTERVAL).await;
     }
 }
@@ -134,8 +140,10 @@ fn can_hand_over<E: Effects>(
     if !stalled.contains(&services.identity.directory) {
         return shares_isr(&image, here, stalled);
     }
-    let has_peer = image.brokers().any(|broker| broker.id != here && broker.is_active());
-    has_peer && (!controller.leads() || controller.has_quorum_without_self(services))
+    // The image is as old as the stall, so the broker that leads the quorum may be fenced in it.
+    let leader = controller.leader().map(|leader| leader.node_id);
+    let has_peer = image.brokers().any(|it| it.id != here && (it.is_active() || Some(it.id) == leader));
+    has_peer && (!controller.leads() || controller.has_quorum_without_self())
 }
 
 /// Whether a replica in one of these directories is in sync together with another broker's.

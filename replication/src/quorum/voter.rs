@@ -291,12 +291,14 @@ impl Quorum {
     }
 
     /// Hand the lead to another voter, as soon as that has all entries. Until then, or for an election timeout,
-    /// proposals are refused.
+    /// proposals are refused. A voter that is [`Role::Elected`] may do this too, because its disk may never take the term's first entry.
     ///
     /// # Errors
     /// [`QuorumError::NotLeader`].
     pub fn transfer_lead(&mut self, to: VoterId) -> Result<(), QuorumError> {
-        self.want_leader()?;
+        if self.lost.is_some() || self.standing().role != Role::Elected {
+            self.want_leader()?;
+        }
         self.node.transfer_leader(to.raw());
         Ok(())
     }

@@ -30,7 +30,7 @@ const CONTROLLER_PORT: u16 = 9093;
 /// A setting that names the controllers.
 type Quorum = (&'static str, String);
 
-fn name(id: i32) -> String {
+pub(crate) fn name(id: i32) -> String {
     format!("node-{id}")
 }
 
@@ -38,7 +38,7 @@ fn controller_address(world: &SimWorld, id: i32) -> SocketAddr {
     SocketAddr::new(world.node(&name(id)).net().ip(), CONTROLLER_PORT)
 }
 
-fn static_voters(world: &SimWorld, ids: &[i32]) -> Quorum {
+pub(crate) fn static_voters(world: &SimWorld, ids: &[i32]) -> Quorum {
     let voters: Vec<_> = ids.iter().map(|id| format!("{id}@{}", controller_address(world, *id))).collect();
     ("controller.quorum.voters", voters.join(","))
 }
@@ -74,7 +74,7 @@ async fn try_start(
 }
 
 /// Start the nodes together, and give their cluster time to settle.
-async fn start_all(world: &SimWorld, nodes: &[(i32, &str)], quorum: &Quorum) -> Vec<Broker> {
+pub(crate) async fn start_all(world: &SimWorld, nodes: &[(i32, &str)], quorum: &Quorum) -> Vec<Broker> {
     let started = join_all(nodes.iter().map(|node| try_start(world, *node, quorum, &[]))).await;
     pause(world, 5_000).await;
     started.into_iter().map(Result::unwrap).collect()

@@ -8,6 +8,7 @@ mod interrupted_moves;
 mod lost_partitions;
 mod readded_replicas;
 mod readiness;
+mod stalled_controllers;
 mod stalled_disks;
 
 use net::protocol::ErrorCode;

@@ -30,6 +30,8 @@ pub(super) struct Replies {
 #[derive(Debug, Clone, Copy)]
 pub(in crate::controller) struct Contact {
     majority: Monotonic,
+    /// A majority of the voters that does not include this node, if there are enough.
+    majority_of_others: Option<Monotonic>,
     all: Monotonic,
 }
 
@@ -54,7 +56,12 @@ impl Replies {
         let replied_at = |voter| self.replied_at.get(&voter).copied().unwrap_or(Monotonic(0));
         let mut times: Vec<Monotonic> = others.map(replied_at).chain([now]).collect();
         times.sort_unstable();
-        Contact { majority: times[(times.len() - 1) / 2], all: times[0] }
+        let middle = (times.len() - 1) / 2;
+        Contact {
+            majority: times[middle],
+            majority_of_others: middle.checked_sub(1).map(|place| times[place]),
+            all: times[0],
+        }
     }
 }
 
@@ -62,6 +69,11 @@ impl Contact {
     /// Whether no successor can have been elected yet, so that any successor allows a whole session from `now` on.
     pub(in crate::controller) fn may_grant_leases(self, now: Monotonic) -> bool {
         now.since(self.majority) < ELECTION_TIMEOUT_MIN
+    }
+
+    /// Whether the voters that still reply could elect a successor without this node's vote.
+    pub(in crate::controller) fn has_quorum_without_self(self, now: Monotonic) -> bool {
+        self.majority_of_others.is_some_and(|at| now.since(at) < ELECTION_TIMEOUT_MIN)
     }
 
     /// The earliest time at which a successor may fence this node. It counts the session from when it last heard this node.
@@ -85,14 +97,17 @@ mod tests {
     }
 
     #[test]
-    fn leases_depend_on_the_last_replies() {
-        for (replied_ms, may_grant, own_end_ms) in [
-            (&[][..], true, 12_000),
-            (&[9_900, 9_800], true, 11_800),
-            (&[9_900, 100], true, 11_400),
-            (&[9_400, 9_400], false, 11_400),
-            (&[9_900, 9_000, 9_000, 9_000], false, 11_000),
-            (&[9_900, 9_900, 9_000, 9_000], true, 11_400),
+    fn leases_and_handovers_depend_on_the_last_replies() {
+        for (replied_ms, may_grant, own_end_ms, is_replaceable) in [
+            (&[][..], true, 12_000, false),
+            (&[9_900], true, 11_900, false),
+            (&[9_900, 9_800], true, 11_800, true),
+            (&[9_900, 100], true, 11_400, false),
+            (&[9_400, 9_400], false, 11_400, false),
+            (&[9_900, 9_900, 9_000], true, 11_400, false),
+            (&[9_900, 9_000, 9_000, 9_000], false, 11_000, false),
+            (&[9_900, 9_900, 9_000, 9_000], true, 11_400, false),
+            (&[9_900, 9_900, 9_900, 9_000], true, 11_400, true),
         ] {
             let mut replies = Replies::default();
             for (number, ms) in (1..).zip(replied_ms) {
@@ -103,6 +118,7 @@ mod tests {
             let contact = replies.contact((1..).take(replied_ms.len()).map(voter), at(10_000));
             assert_eq!(contact.may_grant_leases(at(10_000)), may_grant, "{replied_ms:?}");
             assert_eq!(contact.own_lease_end(Duration::from_secs(2)), at(own_end_ms), "{replied_ms:?}");
+            assert_eq!(contact.has_quorum_without_self(at(10_000)), is_replaceable, "{replied_ms:?}");
         }
     }
 

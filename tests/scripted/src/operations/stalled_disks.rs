@@ -15,11 +15,11 @@ use crate::records::create_topic;
 
 const HANG: Duration = Duration::from_secs(20);
 
-fn slow(by: Duration) -> Fault {
+pub(super) fn slow(by: Duration) -> Fault {
     Fault::new(OpKind::Any, FaultKind::Slow(by))
 }
 
-fn controller(broker: &Broker) -> Option<NodeId> {
+pub(super) fn controller(broker: &Broker) -> Option<NodeId> {
     broker.shard.controller.as_ref().unwrap().leader().map(|leader| leader.node_id)
 }
 
