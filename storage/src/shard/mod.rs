@@ -389,7 +389,10 @@ impl<E: Effects> StorageShard<E> {
             self.note_disk_full();
         } else if error.is_passing() {
             self.close_surplus_files();
-            tracing::warn!(%error, "log maintenance failed; retrying later");
+            // On a full disk, which has been reported, maintenance keeps finding writes that wait for space.
+            if self.disk_full.get().is_none() || !error.is_busy() {
+                tracing::warn!(%error, "log maintenance failed; retrying later");
+            }
         } else {
             self.fail(error);
         }
