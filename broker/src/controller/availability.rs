@@ -48,9 +48,11 @@ impl<E: Effects> Controller<E> {
         self.availability.is_metadata_stalled.get()
     }
 
-    /// Record whether that directory is stalled.
+    /// Record whether that directory is stalled. Forwarded requests then stop waiting for their change to be applied here.
     pub(crate) fn set_metadata_stalled(&self, is_stalled: bool) {
-        self.availability.is_metadata_stalled.set(is_stalled);
+        if !self.availability.is_metadata_stalled.replace(is_stalled) && is_stalled {
+            self.applied.notify_all();
+        }
     }
 
     /// Whether the other voters that reply to this node are a majority. Only the active controller knows.

@@ -659,7 +659,10 @@ impl<E: Effects> Controller<E> {
                     self.leads_in.replace(leads_in).filter(|former| Some(*former) != leads_in)
                 {
                     tracing::info!(epoch = former, "this node is no longer the active controller");
-                    self.discard(&self.log.not_controller());
+                    self.discard(&ControllerError::new(
+                        ErrorCode::NotController,
+                        "The active controller changed during the request, which may still take effect.",
+                    ));
                 }
                 None
             }

@@ -112,7 +112,10 @@ impl<E: Effects> Controller<E> {
                     Ok((LeaderReply::NotController, _)) => {}
                     Ok((reply, response)) => {
                         if let LeaderReply::Response { metadata_end } = reply {
-                            while self.published.get() < metadata_end && !self.log.has_failed() {
+                            while self.published.get() < metadata_end
+                                && !self.log.has_failed()
+                                && !self.is_metadata_stalled()
+                            {
                                 self.applied.notified().await;
                             }
                         }

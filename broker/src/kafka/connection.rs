@@ -50,6 +50,8 @@ pub(crate) struct Connection<E: Effects, T: Transport<E>> {
     session: Rc<Session>,
     /// It came through a controller listener, which serves no clients.
     is_for_nodes_only: bool,
+    /// It has asked for Metadata, so its client knows the other brokers.
+    knows_brokers: Cell<bool>,
     /// Its listener, if that requires SASL.
     sasl: Option<Arc<SecuredListener>>,
     /// Dropping it ends the deadline for the login.
@@ -106,6 +108,7 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         let memory = InboundMemory::new(Rc::clone(&shard), Rc::clone(&connections), Rc::clone(&session));
         Rc::new(Self {
             is_for_nodes_only: shard.config().is_controller_listener(&session.listener),
+            knows_brokers: Cell::new(false),
             sasl: shard
                 .current
                 .guard
@@ -260,16 +263,9 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
         };
         drop(frame);
         self.shard.replicas.up_to_date().await;
-        if self.shard.replicas.is_restoring() && context.api_key != ApiKey::ApiVersions {
+        if let Err(reason) = self.check_may_serve(context.api_key) {
             self.exchange.borrow_mut().complete(turn, Vec::new());
-            return Err(CloseReason::Restoring);
-        }
-        if self.shard.replicas.may_lag()
-            && context.api_key != ApiKey::ApiVersions
-            && self.shard.current.guard.restriction(&self.session.user()).is_some()
-        {
-            self.exchange.borrow_mut().complete(turn, Vec::new());
-            return Err(CloseReason::AclsUnknown);
+            return Err(reason);
         }
         if context.api_key != ApiKey::Produce {
             self.all_sent().await;
@@ -298,6 +294,26 @@ impl<E: Effects, T: Transport<E>> Connection<E, T> {
                 self.exchange.borrow_mut().complete(turn, Vec::new());
                 return Err(reason);
             }
+        }
+        Ok(())
+    }
+
+    /// Check that this broker knows enough of its cluster to respond. Otherwise the client has to ask another one.
+    #[inline]
+    fn check_may_serve(&self, api_key: ApiKey) -> Result<(), CloseReason> {
+        let replicas = &self.shard.replicas;
+        if api_key == ApiKey::ApiVersions {
+            return Ok(());
+        }
+        if replicas.is_restoring() {
+            return Err(CloseReason::Restoring);
+        }
+        if replicas.may_lag() && self.shard.current.guard.restriction(&self.session.user()).is_some() {
+            return Err(CloseReason::AclsUnknown);
+        }
+        // Some clients ask the same broker for as long as it responds.
+        if api_key == ApiKey::Metadata && self.knows_brokers.replace(true) && replicas.is_metadata_frozen() {
+            return Err(CloseReason::MetadataFrozen);
         }
         Ok(())
     }

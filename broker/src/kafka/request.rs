@@ -80,6 +80,11 @@ pub enum CloseReason {
     /// Topics, users and ACLs may be missing.
     #[error("the cluster is being restored from a backup, and serves no clients yet")]
     Restoring,
+    /// The client asks for metadata again, and only another broker can give it newer metadata.
+    #[error(
+        "this broker's metadata is out of date because its disk is stalled; the client must ask another broker"
+    )]
+    MetadataFrozen,
     /// A request without a reply failed; closing is the only way to tell.
     #[error("a produce request with acks=0 failed with {0}")]
     FailedWithoutReply(ErrorCode),

@@ -84,14 +84,19 @@ impl Assessment {
     /// The status and body of /health/ready. After `ready` comes a line for each problem that a rolling restart has to wait for.
     pub(super) fn ready(&self, serves: bool) -> (u16, String) {
         if !serves {
-            return (503, NOT_READY.to_owned());
+            let is_stall = |it: &&Diagnosis| it.known_kind() == Some(Kind::DiskStalled);
+            return (503, self.body(NOT_READY, self.problems.iter().filter(is_stall)));
         }
         if self.cannot_write {
             return (503, "the data directory has failed: nothing can be written, see the log\n".to_owned());
         }
-        let lines = self.problems.iter().flat_map(|problem| self.lines(problem));
+        (200, self.body("ready\n", self.problems.iter()))
+    }
+
+    fn body<'a>(&self, first: &str, problems: impl Iterator<Item = &'a Diagnosis>) -> String {
+        let lines = problems.flat_map(|problem| self.lines(problem));
         let lines = lines.map(|line| format!("{}\n", Escaped(line.replace('\n', " "))));
-        (200, std::iter::once("ready\n".to_owned()).chain(lines).collect())
+        std::iter::once(first.to_owned()).chain(lines).collect()
     }
 
     /// The status and body of /health/accepting, which tells load balancers whether to send new clients.
@@ -213,6 +218,16 @@ mod tests {
         let (status, body) = Assessment { problems: vec![old], ..Assessment::default() }.ready(true);
         let lines = "ready\ndegraded: data that went back in time: 1\nrolled_back: broker 1: t-0: a b\\x1b\n";
         assert_eq!((status, &*body), (200, lines));
+    }
+
+    #[test]
+    fn a_broker_that_is_not_ready_names_its_stalled_disk() {
+        let problems = vec![
+            Diagnosis::new(Kind::DiskStalled, 1).with_cause("/d", None, "late"),
+            Diagnosis::new(Kind::Fenced, 1),
+        ];
+        let body = format!("{NOT_READY}degraded: a stalled disk: 1\ndisk_stalled: broker 1: /d: late\n");
+        assert_eq!(Assessment { problems, ..Assessment::default() }.ready(false), (503, body));
     }
 
     #[test]

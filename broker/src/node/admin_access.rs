@@ -34,7 +34,8 @@ async fn publish<E: Effects>(shard: Rc<ShardServices<E>>, board: Arc<StatsBoard>
     }
 }
 
-fn has_caught_up<E: Effects>(shard: &ShardServices<E>) -> bool {
+/// Whether this node has learned what was decided while it was down.
+pub(super) fn has_caught_up<E: Effects>(shard: &ShardServices<E>) -> bool {
     if shard.config().quorum().role == NodeRole::Controller {
         // It never registers, so all that it can tell is that it follows the active controller.
         return shard.controller.as_ref().is_some_and(|controller| controller.leader().is_some());

@@ -5,9 +5,10 @@
 //!
 //! The broker then transfers the leadership of the quorum and stops sending heartbeats, so the controller fences it and its lease
 //! expires. Resigning partition by partition would not be enough: a broker that cannot write its metadata log never learns of the
-//! new leaders, and would keep directing clients to itself. A dedicated controller does the same.
+//! new leaders, and would keep directing clients to itself. A dedicated controller also transfers the quorum and stops its heartbeats.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -72,7 +73,7 @@ impl Stalls {
 
 /// Watch the log directories of a node in a cluster until it stops; run on shard 0.
 pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, controller: Rc<Controller<E>>) {
-    let (mut stalls, mut stalled_samples) = (Stalls::default(), 0);
+    let (mut stalls, mut stalled_samples, mut was_frozen) = (Stalls::default(), 0, false);
     while !services.stopping() {
         let mut samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
         // `quorum-state` is no log, and the metadata log gets no appends while it is being written.
@@ -92,6 +93,12 @@ pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, cont
         controller.set_disk_stalled(is_out);
         if is_out != was_out {
             report(&services, &stalled, full_metadata_log.is_some());
+        }
+        let is_frozen = is_out && is_metadata_stalled;
+        if mem::replace(&mut was_frozen, is_frozen) != is_frozen {
+            services
+                .call_all(move |shard| async move { shard.replicas.set_metadata_frozen(is_frozen) })
+                .await;
         }
         // The quorum needs a leader that can write, even if no broker can take this one's partitions.
         let must_not_lead = is_out || is_metadata_stalled;
@@ -160,12 +167,12 @@ fn report<E: Effects>(services: &ShardServices<E>, stalled: &[DirectoryId], is_m
         Some(dir) if is_metadata_full && dir.directory_id() == services.identity.directory => {
             tracing::error!(
                 path = %dir.path().display(),
-                "the disk of the metadata log is full; handing leaderships to other brokers until it has free space"
+                "the disk of the metadata log is full; handing leaderships to other nodes until it has free space"
             )
         }
         Some(dir) => tracing::error!(
             path = %dir.path().display(),
-            "no write to this log directory completed within millrace.disk.timeout.ms; handing leaderships to other brokers until it recovers"
+            "no write to this log directory completed within millrace.disk.timeout.ms; handing leaderships to other nodes until it recovers"
         ),
         None => tracing::info!("the log directories complete writes again; resuming heartbeats"),
     }

@@ -76,14 +76,14 @@ impl HealthWatch {
         let timeout = shard.config().disk_timeout().map_or(STALL_MAX, |it| it.min(STALL_MAX));
         let stalled = self.stalls.observe_after(INTERVAL, samples, Some(timeout));
         let dirs = shard.logs.dirs().all().iter().filter(|dir| stalled.contains(&dir.directory_id()));
-        let cause = || format!("no write has completed for {timeout:?}");
+        let cause = || format!("no write has completed for over {timeout:?}");
         let mut found = BTreeMap::from_iter(dirs.map(|dir| (Subject::from(dir.path()), cause())));
         // A broker also hands over when the disk of its metadata log is full, which is reported as `DiskFull`.
         let handed_over = shard.controller.as_ref().filter(|it| it.is_disk_stalled());
         if found.is_empty()
             && handed_over.is_some_and(|it| disk_watch::sample_full_metadata_log(shard, it).is_none())
         {
-            found.insert(Subject::Broker, "it has handed its leaderships to other brokers".to_owned());
+            found.insert(Subject::Broker, "it has handed its leaderships to other nodes".to_owned());
         }
         shard.replicas.problems().replace(Kind::DiskStalled, found);
     }

@@ -1,16 +1,19 @@
 //! Copies a shard's counters to the board that the admin listener reads, once a second.
 
 use std::cell::RefCell;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures_util::future::select;
 use model::TopicId;
 use runtime::executor::ExecutorStats;
 use runtime::hash::HashMap;
 use runtime::{Clock, Effects, yield_now};
 use storage::{LogDirStats, StorageStats};
 
+use crate::config::NodeRole;
 use crate::diagnosis::{self, Census, MetricsSource, cluster_stats, offline};
 use crate::metadata::MetadataImage;
 use crate::metrics::{
@@ -62,7 +65,13 @@ pub async fn announce_ready<E: Effects>(
                 shard.replicas.up_to_date().await;
                 shard.replicas.log_changes_done().await;
             };
-            services.call_all(caught_up).await;
+            // A dedicated controller never registers, so for it this is only a timeout.
+            let all_caught_up = pin!(services.call_all(caught_up));
+            if services.config().quorum().role == NodeRole::Controller {
+                select(all_caught_up, pin!(until_caught_up(&services))).await;
+            } else {
+                all_caught_up.await;
+            }
             publish_health(&services, &board).await;
             if is_alone && !services.stopping() && !controller.is_leaving() {
                 readiness.set(true);
@@ -74,6 +83,12 @@ pub async fn announce_ready<E: Effects>(
             services.effects.clock().sleep(READINESS_INTERVAL).await;
         }
     });
+}
+
+async fn until_caught_up<E: Effects>(shard: &ShardServices<E>) {
+    while !super::admin_access::has_caught_up(shard) {
+        shard.effects.clock().sleep(READINESS_INTERVAL).await;
+    }
 }
 
 /// Refresh what `/health/ready` reads, ahead of the next regular publication.

@@ -29,6 +29,16 @@ impl<E: Effects> ReplicaManager<E> {
         planted(Mutant::AnswersWithoutLease) || self.effects.clock().now() < self.leads_until.get()
     }
 
+    /// Whether other brokers have taken over, and this one cannot learn which because it cannot write its metadata log.
+    pub(crate) fn is_metadata_frozen(&self) -> bool {
+        self.is_metadata_frozen.get() && !self.has_lease()
+    }
+
+    /// Record whether this broker has stepped down because it cannot write its metadata log.
+    pub(crate) fn set_metadata_frozen(&self, is_frozen: bool) {
+        self.is_metadata_frozen.set(is_frozen);
+    }
+
     /// Whether the lease has ended and the partition has replicas on other brokers.
     pub(crate) fn lacks_lease_for(&self, topic_id: TopicId, id: PartitionId) -> bool {
         !self.has_lease() && self.hosted(topic_id, id).is_some_and(|partition| partition.has_other_replicas())

@@ -91,6 +91,7 @@ pub struct ReplicaManager<E: Effects> {
     pub(super) throttles: Arc<Throttles>,
     /// Until when this broker is sure that no other leads in its place.
     pub(super) leads_until: Cell<Monotonic>,
+    pub(super) is_metadata_frozen: Cell<bool>,
     pub(super) lease_renewed: Notify,
     /// What lanes to followers have to know of this shard.
     pub(super) feeds: RefCell<BTreeMap<LaneId, Rc<Feed>>>,
@@ -145,6 +146,7 @@ impl<E: Effects> ReplicaManager<E> {
             replicated: RefCell::default(),
             throttles,
             leads_until: Cell::new(Monotonic(u64::MAX)),
+            is_metadata_frozen: Cell::new(false),
             lease_renewed: Notify::new(),
             feeds: RefCell::default(),
             lanes: Cell::new(0),

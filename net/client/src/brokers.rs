@@ -367,7 +367,7 @@ impl<'a> Brokers<'a> {
 }
 
 /// Connect to a broker in the same way as `any`: through its relay, or at the advertised address.
-fn open(metadata: &MetadataResponse, any: &Client, id: i32) -> Result<Client> {
+pub(crate) fn open(metadata: &MetadataResponse, any: &Client, id: i32) -> Result<Client> {
     let broker = metadata.brokers.iter().find(|it| it.node_id == id).ok_or(Error::BrokerDown(id))?;
     if let Some(relay) = any.relay() {
         return Client::relayed(Arc::clone(relay), id);

@@ -49,7 +49,7 @@ fn bootstrap_servers(world: &SimWorld, ids: &[i32]) -> Quorum {
 }
 
 /// Start a node with the file that Kafka would have for these roles; `more` overrides it.
-async fn try_start(
+pub(crate) async fn try_start(
     world: &SimWorld,
     (id, roles): (i32, &str),
     quorum: &Quorum,

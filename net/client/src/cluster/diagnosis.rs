@@ -123,6 +123,7 @@ impl Diagnosis {
         }
         merged.sort_by_key(|it| (it.severity, it.known_kind().is_none(), it.known_kind()));
         advise_on_full_disks(&mut merged);
+        advise_on_stalled_disks(&mut merged);
         advise_on_restore(&mut merged);
         merged
     }
@@ -155,8 +156,7 @@ impl Diagnosis {
 
 /// A broker that reports a full disk is running, so neither starting it nor waiting for its replicas helps.
 fn advise_on_full_disks(problems: &mut [Diagnosis]) {
-    let full = problems.iter().find(|it| it.known_kind() == Some(Kind::DiskFull));
-    let Some(full) = full.map(|it| it.nodes.clone()) else { return };
+    let Some(full) = nodes_with(problems, Kind::DiskFull) else { return };
     for problem in problems {
         match (problem.known_kind(), problem.nodes.first().copied()) {
             (Some(Kind::BrokerDown), Some(id)) if full.contains(&id) => {
@@ -168,6 +168,12 @@ fn advise_on_full_disks(problems: &mut [Diagnosis]) {
                     problem.summary = format!("broker {id} is fenced with a full disk");
                 }
             }
+            (Some(Kind::OfflineReplicas), Some(id)) if full.contains(&id) => {
+                problem.cure = format!(
+                    "Free some space on broker {id} first, which may be enough. {}",
+                    Kind::OfflineReplicas.cure()
+                );
+            }
             (Some(Kind::UnderReplicated), _) => {
                 problem.cure = format!(
                     "Replicas cannot catch up on a full disk, and {} one. Free some space, and bring back any missing broker or disk. Do not stop another broker until then.",
@@ -177,6 +183,35 @@ fn advise_on_full_disks(problems: &mut [Diagnosis]) {
             _ => {}
         }
     }
+}
+
+/// A node that reports a stalled disk is running too, and returns by itself.
+fn advise_on_stalled_disks(problems: &mut [Diagnosis]) {
+    let Some(stalled) = nodes_with(problems, Kind::DiskStalled) else { return };
+    for problem in problems {
+        match (problem.known_kind(), problem.nodes.first().copied()) {
+            (Some(Kind::BrokerDown), Some(id)) if stalled.contains(&id) => {
+                problem.cure = format!(
+                    "Broker {id} is running, but its disk is stalled. It returns when the disk responds."
+                );
+                problem.command.clear();
+                if problem.count == 1 {
+                    problem.summary = format!("broker {id} is fenced with a stalled disk");
+                }
+            }
+            (Some(Kind::NoController | Kind::VoterDown), _) => {
+                let advice = "A voter with a stalled disk counts as down, so check the stalled disks first.";
+                if !problem.cure.starts_with(advice) {
+                    problem.cure = format!("{advice} {}", problem.cure);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn nodes_with(problems: &[Diagnosis], kind: Kind) -> Option<Vec<i32>> {
+    problems.iter().find(|it| it.known_kind() == Some(kind)).map(|it| it.nodes.clone())
 }
 
 /// Restored voters wait for each other, so they elect no controller if the copy of one is missing.
@@ -303,6 +338,17 @@ mod tests {
         assert_eq!((&*down.summary, down.command.len()), ("broker 3 is fenced with a full disk", 0));
         assert!(behind.cure.contains("a full disk, and broker 3 has one"), "{}", behind.cure);
         assert_eq!(combined(2)[1].summary, "broker 3 is down");
+    }
+
+    #[test]
+    fn a_stalled_disk_is_named_as_the_cause_of_its_effects() {
+        let health = Health { problems: vec![Diagnosis::new(Kind::DiskStalled, 3)], nodes: vec![3] };
+        let problems =
+            Diagnosis::merged(health.combined_with(Outline::new(3, vec![3], Vec::new()).diagnoses()));
+        let of = |kind| problems.iter().find(|it| it.known_kind() == Some(kind)).unwrap();
+        let down = of(Kind::BrokerDown);
+        assert_eq!((&*down.summary, down.command.len()), ("broker 3 is fenced with a stalled disk", 0));
+        assert_eq!(of(Kind::NoController).cure.matches("check the stalled disks first").count(), 1);
     }
 
     #[test]

@@ -10,13 +10,13 @@ use net::protocol::describe_quorum::{
     DescribeQuorumRequest, PartitionData, ResponsePartitionData, TopicData,
 };
 use net::protocol::metadata::{
-    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponsePartition, MetadataResponseTopic,
 };
 
 use super::plan::{Assignment, Key, Racks};
 use super::survey::{Report, Respondent, survey};
 use super::with_context;
-use crate::brokers::only;
+use crate::brokers::{only, open};
 use crate::{Client, Error, Result, address, check};
 
 /// Kafka 4's versions of the three requests.
@@ -26,6 +26,9 @@ const METADATA: i16 = 12;
 
 /// For more topics than this, the metadata of all is requested.
 const NAMED_TOPICS_MAX: usize = 1_000;
+
+/// Brokers that are tried in place of one that lags behind its cluster.
+const OTHERS_TRIED_MAX: usize = 3;
 
 /// The state of a broker that runs and accepts new replicas.
 const SERVES: &str = "serves";
@@ -86,11 +89,30 @@ pub fn count_replicas<'a>(
 }
 
 impl Seen {
-    /// Ask a broker.
+    /// Ask a broker. If the cluster has continued without that broker, `client` is replaced by a connection to another.
     ///
     /// # Errors
     /// It refuses, or says what cannot be read.
     pub fn ask(client: &mut Client) -> Result<Self> {
+        let (mut seen, metadata) = Self::ask_one(client)?;
+        // A broker without a lease leaves itself out of Metadata. If it reaches the controller all the same, it lags behind it.
+        let is_listed = |id| metadata.brokers.iter().any(|it| it.node_id == id);
+        let lacks_lease = seen.cluster.brokers.iter().any(|it| !it.is_fenced && !is_listed(it.broker_id));
+        if lacks_lease && seen.quorum.leader_id >= 0 {
+            let other = metadata.brokers.iter().take(OTHERS_TRIED_MAX).find_map(|broker| {
+                let mut other = open(&metadata, client, broker.node_id).ok()?;
+                Some((Self::ask_one(&mut other).ok()?.0, other))
+            });
+            if let Some(other) = other {
+                (seen, *client) = other;
+            }
+        }
+        seen.take_reports(survey(&seen.respondents(), client.security()));
+        Ok(seen)
+    }
+
+    /// One broker's view, and the rest of its Metadata response.
+    fn ask_one(client: &mut Client) -> Result<(Self, MetadataResponse)> {
         let address = client.address().to_owned();
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let failed = |what: &str, error| with_context(&format!("cannot {what} at {address}"), error);
@@ -98,10 +120,9 @@ impl Seen {
             client.call(DESCRIBE_CLUSTER, &request).map_err(|error| failed("list the brokers", error))?;
         check(cluster.error_code, cluster.error_message.as_deref())?;
         let quorum = ask_quorum(client).map_err(|error| failed("read the metadata quorum", error))?;
-        let topics = ask_topics(client, None).map_err(|error| failed("list the topics", error))?;
-        let mut seen = Self { cluster, quorum, topics: Arc::new(topics), reports: BTreeMap::new() };
-        seen.take_reports(survey(&seen.respondents(), client.security()));
-        Ok(seen)
+        let mut metadata = ask_metadata(client, None).map_err(|error| failed("list the topics", error))?;
+        let topics = Arc::new(std::mem::take(&mut metadata.topics));
+        Ok((Self { cluster, quorum, topics, reports: BTreeMap::new() }, metadata))
     }
 
     pub(super) fn respondents(&self) -> Vec<Respondent> {
@@ -286,6 +307,10 @@ pub fn ask_topics(
     client: &mut Client,
     names: Option<&BTreeSet<String>>,
 ) -> Result<Vec<MetadataResponseTopic>> {
+    Ok(ask_metadata(client, names)?.topics)
+}
+
+fn ask_metadata(client: &mut Client, names: Option<&BTreeSet<String>>) -> Result<MetadataResponse> {
     let named = names
         .into_iter()
         .flatten()
@@ -294,10 +319,66 @@ pub fn ask_topics(
     // A request may name only so many topics.
     let topics = names.filter(|names| names.len() <= NAMED_TOPICS_MAX).map(|_| named[..].into());
     let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
-    Ok(client.call(METADATA, &request)?.topics)
+    client.call(METADATA, &request)
 }
 
 /// Whether a partition has no leader, or a replica that is out of sync.
 pub fn is_under_replicated(partition: &MetadataResponsePartition) -> bool {
     partition.leader_id < 0 || partition.isr_nodes.len() < partition.replica_nodes.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use net::protocol::ApiKey;
+    use net::protocol::describe_quorum::{DescribeQuorumResponse, ResponseTopicData};
+    use net::protocol::metadata::MetadataResponseBroker;
+
+    use super::*;
+    use crate::mock_broker::{frame, start};
+
+    /// A broker that describes brokers 1 and 2 as running, and lists only broker 2 in Metadata: at `other`, or as itself.
+    fn broker(other: Option<String>, leader_id: i32) -> String {
+        start(move |request| {
+            let address = other.as_ref().map_or(request.local, |it| it.parse().unwrap());
+            let (host, port) = (address.ip().to_string(), address.port().into());
+            match request.api {
+                ApiKey::DescribeCluster => {
+                    let brokers = [1, 2].map(|broker_id| DescribeClusterBroker {
+                        broker_id,
+                        host: host.clone(),
+                        port,
+                        is_fenced: broker_id == 1 && other.is_none(),
+                        ..Default::default()
+                    });
+                    Some(frame(
+                        request,
+                        &DescribeClusterResponse { brokers: brokers.into(), ..Default::default() },
+                    ))
+                }
+                ApiKey::DescribeQuorum => {
+                    let partitions = vec![ResponsePartitionData { leader_id, ..Default::default() }];
+                    let topics = vec![ResponseTopicData { partitions, ..Default::default() }];
+                    Some(frame(request, &DescribeQuorumResponse { topics, ..Default::default() }))
+                }
+                ApiKey::Metadata => {
+                    let brokers = vec![MetadataResponseBroker { node_id: 2, host, port, rack: None }];
+                    Some(frame(request, &MetadataResponse { brokers, ..Default::default() }))
+                }
+                _ => None,
+            }
+        })
+    }
+
+    #[test]
+    fn a_broker_that_lags_behind_the_controller_is_not_believed() {
+        let current = broker(None, 2);
+        for (leader_id, is_replaced) in [(2, true), (-1, false)] {
+            let mut client = Client::connect(&broker(Some(current.clone()), leader_id)).unwrap();
+            let seen = Seen::ask(&mut client).unwrap();
+            assert_eq!(
+                (client.address() == current, seen.cluster.brokers[0].is_fenced),
+                (is_replaced, is_replaced)
+            );
+        }
+    }
 }

@@ -9,6 +9,7 @@ use net::protocol::unregister_broker::UnregisterBrokerRequest;
 
 use crate::elections::{client_of, cluster_with, write};
 use crate::harness::{Broker, in_world};
+use crate::kafka_settings::{name, start_all, static_voters, try_start};
 use crate::quorum::{NAMES, cluster, pause};
 use crate::records::create_topic;
 
@@ -47,6 +48,21 @@ fn a_member_of_a_cluster_is_ready_when_it_knows_all_its_partitions() {
             pause(&world, 10).await;
         }
         assert_eq!((readiness.is_ready(), board.snapshot()[0].offline.count), (true, 1));
+    });
+}
+
+#[test]
+fn a_dedicated_controller_is_ready_when_it_follows_the_active_one() {
+    const NODES: [(i32, &str); 3] = [(11, "controller"), (12, "controller"), (13, "controller")];
+    in_world(2354, async |world| {
+        let quorum = static_voters(&world, &[11, 12, 13]);
+        let mut nodes = start_all(&world, &NODES, &quorum).await;
+        nodes.remove(2).stop().await;
+        world.kill(&name(13));
+        let (readiness, _) = announced(&try_start(&world, NODES[2], &quorum, &[]).await.unwrap()).await;
+        assert!(!readiness.is_ready());
+        pause(&world, 2_000).await;
+        assert!(readiness.is_ready());
     });
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::NodeId;
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
+use net::protocol::metadata::MetadataRequest;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 use runtime::{Clock, Disk, Effects};
 
@@ -158,5 +159,26 @@ fn an_idle_voter_that_cannot_store_a_new_term_is_fenced() {
         }
         pause(&world, TAKEOVER_MS).await;
         assert_eq!(active(&brokers[1]), [2, 3]);
+    });
+}
+
+#[test]
+fn a_stalled_broker_forwards_changes_and_sends_its_clients_away() {
+    in_world(2335, async |world| {
+        let brokers = cluster_with(&world, &[3, 2, 1]).await;
+        let request = MetadataRequest { topics: None, ..MetadataRequest::default() };
+        Trouble::Hung.begin(&world, NAMES[2]).await;
+        request_change(&world, &brokers[0]).await;
+        pause(&world, TAKEOVER_MS).await;
+        let mut client = client_of(&world, &brokers[2]).await;
+        create_topic(&mut client, "meanwhile", 1).await;
+        let listed = client.call(12, &request).await.unwrap().brokers;
+        assert_eq!(Vec::from_iter(listed.iter().map(|it| it.node_id)), [1, 2]);
+        assert!(client.call(12, &request).await.is_none(), "the connection stays open");
+        Trouble::Hung.end(&world, NAMES[2]).await;
+        let mut client = client_of(&world, &brokers[2]).await;
+        for _ in 0..2 {
+            assert_eq!(client.call(12, &request).await.unwrap().brokers.len(), 3);
+        }
     });
 }
