@@ -124,6 +124,12 @@ const NEWS_PATIENCE: Duration = Duration::from_secs(10);
 /// Partitions that are looked at between two yields.
 pub(super) const VISITED_AT_ONCE: usize = 256;
 
+impl<E: Effects> Drop for ReplicaManager<E> {
+    fn drop(&mut self) {
+        self.tasks.forget_partitions();
+    }
+}
+
 impl<E: Effects> ReplicaManager<E> {
     /// No replicas yet. `owns` says which partitions belong to this shard.
     #[must_use]

@@ -86,6 +86,12 @@ impl<E: Effects> ReplicaTasks<E> {
         })
     }
 
+    /// Release the waiting partitions, which refer to these tasks. The cycle would keep a simulated broker in memory after a kill.
+    pub(super) fn forget_partitions(&self) {
+        self.held.take();
+        self.views.iter().for_each(|views| drop(views.waiting.take()));
+    }
+
     /// Name who takes requests to the controller; without one there are none.
     pub(super) fn set_controller(&self, controller: Rc<dyn ControllerRequests>) {
         self.controller.replace(Some(controller));

@@ -6,16 +6,20 @@ use sim_tests::cluster::{Mutant, Plan, run, tell_log_lines};
 
 #[test]
 fn everything_holds_under_a_few_seeds() {
-    // With the last one a transaction has hung behind a move of its coordinator's log.
-    for (seed, brokers) in [(0, 1), (1, 1), (0, 3), (1, 3), (0, 5), (10_000, 3)] {
+    // In seed 10,000 a transaction has hung behind a move of its coordinator's log. In the next, a broker is killed while a view waits.
+    for (seed, brokers) in [(0, 1), (1, 1), (0, 3), (1, 3), (0, 5), (10_000, 3), (479_296_432_696, 3)] {
         let outcome = run(&Plan::of_seed(seed, brokers), false);
-        assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "seed {seed} with {brokers} broker(s)");
+        assert_eq!(
+            (outcome.broken, outcome.leaked_shards),
+            (None, 0),
+            "seed {seed} with {brokers} broker(s)"
+        );
         assert!(outcome.batches > 0, "seed {seed} with {brokers} broker(s) writes nothing");
     }
     let outcome = run(&Plan::of_seed(0, 3).with_queues(), false);
-    assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "with queues");
+    assert_eq!((outcome.broken, outcome.leaked_shards), (None, 0), "with queues");
     let outcome = run(&Plan::of_seed(4, 3).with_bridges(), false);
-    assert_eq!((outcome.broken, outcome.leaked_lives), (None, 0), "with bridges");
+    assert_eq!((outcome.broken, outcome.leaked_shards), (None, 0), "with bridges");
 }
 
 #[test]

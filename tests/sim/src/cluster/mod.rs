@@ -57,8 +57,8 @@ pub struct Outcome {
     pub batches: usize,
     /// Effects of the run, as a hash: equal for equal runs.
     pub trace: u64,
-    /// Lives of brokers whose memory has outlasted the run: thousands of runs in one process cannot afford that.
-    pub leaked_lives: usize,
+    /// Shards whose memory has outlasted the run: thousands of runs in one process cannot afford that.
+    pub leaked_shards: usize,
 }
 
 /// Carry out a plan. With `tells` it keeps what happens.
@@ -82,8 +82,8 @@ pub fn run(plan: &Plan, tells: bool) -> Outcome {
     broker::set_probe(None);
     // Behind a panic destructors may panic again.
     let _ended = catch_unwind(AssertUnwindSafe(|| world.end()));
-    let leaked_lives = stage.shards.borrow().iter().filter(|shard| shard.strong_count() > 0).count();
-    Outcome { broken, story, batches, trace, leaked_lives }
+    let leaked_shards = stage.logs.borrow().iter().filter(|logs| logs.strong_count() > 0).count();
+    Outcome { broken, story, batches, trace, leaked_shards }
 }
 
 thread_local! {

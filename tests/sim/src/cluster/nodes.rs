@@ -253,6 +253,7 @@ impl Node {
                     // It may have missed a step of its clock while it started.
                     node.stage.ledger.borrow_mut().clocks.broker_started(node.id);
                     node.stage.shards.borrow_mut().push(Rc::downgrade(&shard.services));
+                    node.stage.logs.borrow_mut().push(Rc::downgrade(&shard.services.logs));
                     if node.stage.brokers.len() > 1 {
                         shard
                             .services

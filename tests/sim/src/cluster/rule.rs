@@ -123,6 +123,7 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
     let (clock, changes) = (shard.effects.clock(), Rc::new(Changes::default()));
     let mut known: BTreeMap<PartitionKey, (Rc<Partition<SimEffects>>, DirectoryId)> = BTreeMap::new();
     stage.rule.borrow_mut().add_shard(&shard);
+    stage.logs.borrow_mut().extend((shard.index > 0).then(|| Rc::downgrade(&shard.logs)));
     let report =
         |checked: Result<(), String>| checked.unwrap_or_else(|what| stage.oracle.broke("rule", what));
     loop {

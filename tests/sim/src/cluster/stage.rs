@@ -15,6 +15,7 @@ use model::{NodeId, PartitionId};
 use runtime::Clock;
 use runtime::sim::{SimEffects, SimWorld};
 use runtime::sync::Notify;
+use storage::LogManagers;
 
 use super::disk_scenes::DiskScene;
 use super::nodes::name_of;
@@ -37,6 +38,8 @@ pub(crate) struct Stage {
     pub(crate) rule: RefCell<Rule>,
     /// The first shard of every life of a broker.
     pub(crate) shards: RefCell<Vec<Weak<ShardServices<SimEffects>>>>,
+    /// The logs of every shard that has run. Whatever else a shard leaks refers to them.
+    pub(crate) logs: RefCell<Vec<Weak<LogManagers<SimEffects>>>>,
     /// Where each broker listens.
     pub(crate) brokers: Vec<SocketAddr>,
     replicas: BTreeMap<&'static str, i16>,
@@ -68,6 +71,7 @@ impl Stage {
             request_ms: (3 * plan.net_us_max + plan.disk_us_max).div_ceil(1_000),
             rule: RefCell::default(),
             shards: RefCell::default(),
+            logs: RefCell::default(),
             brokers,
             replicas: plan.replicas.clone(),
             moved: RefCell::default(),
