@@ -6,7 +6,7 @@ use sim_tests::cluster::{Mutant, Plan, run, tell_log_lines};
 
 #[test]
 fn everything_holds_under_a_few_seeds() {
-    // In seed 10,000 a transaction has hung behind a move of its coordinator's log. In the next, a broker is killed while a view waits.
+    // Seed 10,000 moves a coordinator's log during a transaction. The last seed kills a broker while a view waits.
     for (seed, brokers) in [(0, 1), (1, 1), (0, 3), (1, 3), (0, 5), (10_000, 3), (479_296_432_696, 3)] {
         let outcome = run(&Plan::of_seed(seed, brokers), false);
         assert_eq!(

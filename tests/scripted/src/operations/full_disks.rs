@@ -20,7 +20,7 @@ async fn free(world: &SimWorld, name: &str) -> u64 {
 }
 
 /// Size the disk so that this much of it is free.
-async fn leave_free(world: &SimWorld, name: &str, bytes: u64) {
+pub(super) async fn leave_free(world: &SimWorld, name: &str, bytes: u64) {
     let space = world.node(name).disk().space("/data".as_ref()).await.unwrap();
     world.disk(name).set_capacity(Some(space.total - space.available + bytes));
     pause(world, 1_500).await;

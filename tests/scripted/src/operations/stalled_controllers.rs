@@ -5,9 +5,10 @@ use std::time::Duration;
 use model::NodeId;
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
 use net::protocol::metadata::MetadataRequest;
+use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
-use runtime::{Clock, Disk, Effects};
 
+use super::full_disks::leave_free;
 use super::stalled_disks::{controller, slow};
 use crate::elections::{client_of, cluster_with, write};
 use crate::harness::{Broker, in_world};
@@ -32,8 +33,7 @@ impl Trouble {
         match self {
             Self::Hung => disk.stall(HANG),
             Self::Full => {
-                let space = world.node(node).disk().space("/".as_ref()).await.unwrap();
-                disk.set_capacity(Some(space.total - space.available));
+                leave_free(world, node, 0).await;
                 disk.inject(Fault::new(OpKind::Write, FaultKind::NoSpace));
             }
         }
