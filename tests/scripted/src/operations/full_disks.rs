@@ -20,9 +20,14 @@ async fn free(world: &SimWorld, name: &str) -> u64 {
 }
 
 /// Size the disk so that this much of it is free.
-pub(super) async fn leave_free(world: &SimWorld, name: &str, bytes: u64) {
+pub(super) async fn resize(world: &SimWorld, name: &str, bytes: u64) {
     let space = world.node(name).disk().space("/data".as_ref()).await.unwrap();
     world.disk(name).set_capacity(Some(space.total - space.available + bytes));
+}
+
+/// Resize the disk, and give the broker time to notice.
+async fn leave_free(world: &SimWorld, name: &str, bytes: u64) {
+    resize(world, name, bytes).await;
     pause(world, 1_500).await;
 }
 

@@ -8,7 +8,7 @@ use net::protocol::metadata::MetadataRequest;
 use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 
-use super::full_disks::leave_free;
+use super::full_disks::resize;
 use super::stalled_disks::{controller, slow};
 use crate::elections::{client_of, cluster_with, write};
 use crate::harness::{Broker, in_world};
@@ -33,7 +33,7 @@ impl Trouble {
         match self {
             Self::Hung => disk.stall(HANG),
             Self::Full => {
-                leave_free(world, node, 0).await;
+                resize(world, node, 0).await;
                 disk.inject(Fault::new(OpKind::Write, FaultKind::NoSpace));
             }
         }
