@@ -36,6 +36,11 @@ pub(crate) fn end_of_epoch<E: Effects>(partition: &Partition<E>, epoch: LeaderEp
     if end < Offset::ZERO { partition.log.log_end_offset() } else { end }
 }
 
+/// Whether damage hides the records from this offset on. They are not lost yet, because a repair may bring them back.
+pub(crate) fn is_hidden<E: Effects>(partition: &Partition<E>, offset: Offset) -> bool {
+    partition.check_end_known().is_err() && offset >= partition.log.log_end_offset()
+}
+
 /// A version that a new leader of `__topology` skips. It is above those that the log may have lost without a change of the leader epoch, and
 /// that stores still have as queue ids. An empty log is new, or was reset in a new epoch.
 pub(crate) fn version_to_skip<E: Effects>(topology: &Partition<E>) -> TableVersion {

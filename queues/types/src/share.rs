@@ -72,6 +72,7 @@ pub struct ShareOpen {
     /// Used only if the store has no state of this state epoch: `start..start` without runs, or an imported window.
     pub initial: ShareFeed,
     /// The log end offset. If a new leader's log ends before the cursor, the state starts again at its start offset, or here if that is lower.
+    /// It is `u64::MAX` while damage hides the end of the log.
     pub log_end: u64,
 }
 

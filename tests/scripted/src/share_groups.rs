@@ -195,6 +195,31 @@ fn acknowledgements_outlive_a_kill_and_bad_ones_change_nothing() {
 }
 
 #[test]
+fn damage_that_hides_the_end_of_the_log_undoes_no_acknowledgement() {
+    const LOG: &str = "/data/t-0/00000000000000000000.log";
+    for settings in [STORES, WINDOWS] {
+        in_world(4503, async |world| {
+            let (broker, mut a) = start(&world, settings).await;
+            assert_eq!(a.acknowledge(2, 3, &[ACCEPT]).await, ErrorCode::None);
+            broker.stop().await;
+            let intact = world.disk("broker").read(LOG).unwrap();
+            let mut damaged = intact.clone();
+            let last = intact.windows(3).rposition(|it| it == b"new").unwrap();
+            damaged[last - 10..].fill(0);
+            for (member, content, offline) in [("b", damaged, 1), ("c", intact, 0)] {
+                world.kill("broker");
+                world.disk("broker").set_content(LOG, content);
+                let broker = Broker::start(world.node("broker"), 2, settings).await;
+                let fetched = Member::join(&world, &broker, member).await.fetch(2_000).await;
+                assert_eq!(broker.shard.replicas.offline().count(), offline);
+                assert_eq!(Vec::from_iter(fetched.iter().map(|it| (it.0, it.1))), [(1, 1)], "{member}");
+                broker.stop().await;
+            }
+        });
+    }
+}
+
+#[test]
 fn a_reset_holds_against_a_session_that_has_outlived_its_member() {
     for (acknowledges, settings) in [(false, STORES), (true, STORES), (false, WINDOWS), (true, WINDOWS)] {
         in_world(2, async |world| {

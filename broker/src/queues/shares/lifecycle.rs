@@ -20,6 +20,7 @@ use crate::coordination::shares::StoreMark;
 use crate::partitions::brokers::PATIENCE;
 use crate::queues::sharer::write_state;
 use crate::queues::{losses, topology};
+use crate::replicas::{Partition, PartitionError};
 
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// Keeps a failure from being retried at full speed.
@@ -88,18 +89,21 @@ impl<E: Effects> Owner<E> {
         let mark = mark.filter(|it| it.epoch >= stored.max(1)).unwrap_or(StoreMark { epoch, finished: 0 });
         // The coordinator keeps the window until the store has committed it.
         self.write(ShareState { start: state.start, deliveries: mark.join(window) }, None).await?;
-        let lost_from = known.filter(|_| mark.epoch == stored).and_then(|it| self.lost_from(&it));
+        let lost_from = match known.filter(|_| mark.epoch == stored) {
+            Some(status) => lost_from(&*self.partition()?, &status).ok()?,
+            None => None,
+        };
         let mut has_warned = false;
         let ledger = loop {
             self.refresh();
             let settings = self.options.borrow().settings.clone();
-            let log_end = self.partition().filter(|_| !self.shared.is_fenced.get())?.log.log_end_offset();
+            let log_end = known_end(&*self.partition().filter(|_| !self.shared.is_fenced.get())?);
             let open = ShareOpen {
                 client: self.client.id(),
                 epochs: ShareEpochs { state: mark.epoch, leader },
                 settings: settings.clone(),
                 initial: import(unsigned(state.start), window),
-                log_end: unsigned(lost_from.unwrap_or(log_end)),
+                log_end: lost_from.or(log_end).map_or(u64::MAX, unsigned),
             };
             match call(ShareCommand::Open(open)).await? {
                 TopicOutcome::Share(status, _) => break Ledger::new(status, settings.max_locks),
@@ -123,12 +127,6 @@ impl<E: Effects> Owner<E> {
         self.changed.notify_all();
         self.shared.waiters.wake();
         Some(())
-    }
-
-    /// The first offset that the store's last owner has fed, and that the log has lost since. The store starts again from there.
-    fn lost_from(&self, status: &ShareStatus) -> Option<Offset> {
-        let epoch = Some(LeaderEpoch(status.epochs.leader)).filter(|it| *it < self.shared.leader_epoch)?;
-        Some(losses::end_of_epoch(&*self.partition()?, epoch)).filter(|end| unsigned(*end) < status.cursor)
     }
 
     /// Wait until records may be taken. After a session has entered, the coordinator first confirms that the group was not reset.
@@ -205,4 +203,30 @@ impl<E: Effects> Owner<E> {
         self.checkpoint.set(Checkpoint { sequence, entries, progress });
         Some(())
     }
+}
+
+/// The end of the log, unless damage hides it.
+fn known_end<E: Effects>(partition: &Partition<E>) -> Option<Offset> {
+    partition.check_end_known().ok().map(|()| partition.log.log_end_offset())
+}
+
+/// The first offset that the store's last owner has fed, and that the log has lost since. The store starts again from there.
+///
+/// Damage is no loss. If it hides what an unclean election has lost, this fails until the log is repaired.
+fn lost_from<E: Effects>(
+    partition: &Partition<E>,
+    status: &ShareStatus,
+) -> Result<Option<Offset>, PartitionError> {
+    let epoch = LeaderEpoch(status.epochs.leader);
+    let end = losses::end_of_epoch(partition, epoch);
+    if epoch >= partition.leader_epoch() || unsigned(end) >= status.cursor {
+        return Ok(None);
+    }
+    if !losses::is_hidden(partition, end) {
+        return Ok(Some(end));
+    }
+    if Some(epoch) <= losses::epoch_before_loss(partition) {
+        partition.check_end_known()?;
+    }
+    Ok(None)
 }

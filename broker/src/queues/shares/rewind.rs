@@ -32,6 +32,9 @@ pub(in crate::queues) async fn rewind_coordinator<E: Effects>(
     let Ok(stored) = send_write(shard, write(0, first.clone())).await? else { return Some(()) };
     let end = losses::end_of_epoch(partition, leader_epoch);
     let Some(state) = shortened(&stored, end) else { return Some(()) };
+    if losses::is_hidden(partition, end) {
+        return None;
+    }
     send_write(shard, write(1, state)).await?.ok()?;
     losses::report(
         shard,
