@@ -111,7 +111,8 @@ pub fn create(client: &mut Client, acls: &[Acl]) -> Result<()> {
         operation: acl.operation as i8,
         permission_type: acl.permission as i8,
     });
-    let response = client.call(3, &CreateAclsRequest { creations: Vec::from_iter(creations)[..].into() })?;
+    let response =
+        client.change(3, &CreateAclsRequest { creations: Vec::from_iter(creations)[..].into() })?;
     response.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))
 }
 
@@ -130,7 +131,7 @@ pub fn delete(client: &mut Client, acls: Vec<Acl>) -> Result<Vec<Acl>> {
         permission_type: acl.permission as i8,
     });
     let results =
-        client.call(3, &DeleteAclsRequest { filters: Vec::from_iter(filters)[..].into() })?.filter_results;
+        client.change(3, &DeleteAclsRequest { filters: Vec::from_iter(filters)[..].into() })?.filter_results;
     results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_deref()))?;
     Ok(acls
         .into_iter()

@@ -184,7 +184,7 @@ impl Client {
         });
         let configs: Vec<_> = configs.collect();
         let resources = [AlterConfigsResource { resource_type, resource_name, configs: configs[..].into() }];
-        let response = self.call(
+        let response = self.change(
             1,
             &IncrementalAlterConfigsRequest { resources: resources[..].into(), validate_only: false },
         )?;

@@ -75,7 +75,7 @@ impl Client {
             feature_updates: updates[..].into(),
             validate_only: false,
         };
-        let response = self.call(2, &request)?;
+        let response = self.change(2, &request)?;
         check(response.error_code, response.error_message.as_deref())
     }
 }

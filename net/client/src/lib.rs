@@ -11,6 +11,7 @@ mod address;
 pub mod backup;
 pub mod balancer;
 pub mod brokers;
+mod changes;
 mod channel;
 mod client;
 pub mod cluster;

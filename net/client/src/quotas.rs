@@ -43,6 +43,6 @@ pub fn alter(client: &mut Client, entity: &Entity, changes: &BTreeMap<String, Op
     }));
     let entries = [EntryData { entity: entity[..].into(), ops: ops[..].into() }];
     let request = AlterClientQuotasRequest { entries: entries[..].into(), validate_only: false };
-    let result = only(client.call(1, &request)?.entries)?;
+    let result = only(client.change(1, &request)?.entries)?;
     check(result.error_code, result.error_message.as_deref())
 }

@@ -79,7 +79,7 @@ pub fn create(
     }];
     let request =
         CreateTopicsRequest { topics: topics[..].into(), timeout_ms: TIMEOUT_MS, validate_only: false };
-    let told = only(client.call(7, &request)?.topics)?;
+    let told = only(client.change(7, &request)?.topics)?;
     check(told.error_code, told.error_message.as_deref())?;
     Ok(told)
 }
@@ -92,7 +92,7 @@ pub fn grow(client: &mut Client, name: &str, count: i32, validate_only: bool) ->
     let topics = [CreatePartitionsTopic { name, count, assignments: None }];
     let request =
         CreatePartitionsRequest { topics: topics[..].into(), timeout_ms: TIMEOUT_MS, validate_only };
-    let told = only(client.call(3, &request)?.results)?;
+    let told = only(client.change(3, &request)?.results)?;
     check(told.error_code, told.error_message.as_deref())
 }
 
@@ -104,7 +104,7 @@ pub fn delete(client: &mut Client, topic: &str) -> Result<()> {
     let names = [topic];
     let request =
         DeleteTopicsRequest { topic_names: names[..].into(), timeout_ms: TIMEOUT_MS, ..Default::default() };
-    let told = only(client.call(5, &request)?.responses)?;
+    let told = only(client.change(5, &request)?.responses)?;
     check(told.error_code, told.error_message.as_deref())
 }
 

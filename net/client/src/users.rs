@@ -99,7 +99,7 @@ pub fn delete(client: &mut Client, name: &str) -> Result<bool> {
 
 fn alter(client: &mut Client, request: &AlterUserScramCredentialsRequest<'_>) -> Result<()> {
     client
-        .call(0, request)?
+        .change(0, request)?
         .results
         .iter()
         .try_for_each(|it| check(it.error_code, it.error_message.as_deref()))

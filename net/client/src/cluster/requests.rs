@@ -38,7 +38,7 @@ pub fn start_moves(client: &mut Client, targets: &Assignment) -> Result<()> {
         });
         let (name, partitions) = (&some[0].0.0, Vec::from_iter(partitions));
         let topics = [ReassignableTopic { name, partitions: partitions[..].into() }];
-        let response = client.call(
+        let response = client.change(
             0,
             &AlterPartitionReassignmentsRequest {
                 timeout_ms: TIMEOUT_MS,
@@ -166,7 +166,7 @@ pub fn request_elections(
             topic_partitions: Some(topics[..].into()),
             timeout_ms: TIMEOUT_MS,
         };
-        let response = client.call(2, &request)?;
+        let response = client.change(2, &request)?;
         check(response.error_code, None)?;
         let results = response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
         outcomes.extend(results.map(|it| ((topic.clone(), it.partition_id), it.error_code)));
@@ -220,7 +220,7 @@ pub fn undrain(client: &mut Client, seen: &Seen, id: i32) -> Result<()> {
 
 /// Remove a stopped broker from the cluster.
 pub fn unregister(client: &mut Client, broker_id: i32) -> Result<()> {
-    let response = client.call(0, &UnregisterBrokerRequest { broker_id })?;
+    let response = client.change(0, &UnregisterBrokerRequest { broker_id })?;
     check(response.error_code, response.error_message.as_deref())
 }
 
