@@ -3,6 +3,7 @@
 mod address;
 mod admin_access;
 mod ballast;
+mod blocked_threads;
 mod cache_shares;
 mod contacts;
 mod cordon;

@@ -17,6 +17,7 @@ use crate::cli::{Banner, DataPlace, IoMode, QueueBanner};
 use crate::config::{BrokerConfig, StaticSettings, effective_settings};
 use crate::logging::{self, LogFormat, Loggers};
 use crate::metrics::{AdminServer, Readiness, StatsBoard};
+use crate::node::blocked_threads::{self, Watch};
 use crate::node::exposure::Exposed;
 use crate::node::join::Interrupted;
 use crate::node::queue_ports::{self, Port, Served};
@@ -46,6 +47,8 @@ struct Start {
     /// Where the first shard hears that the process has been told to end.
     stop: Arc<Mutex<Option<InjectorPort<Signal>>>>,
     shards: usize,
+    /// Reports a disk that holds up the start, and later the stop.
+    watch: Arc<Mutex<Option<Watch>>>,
     /// Why the broker did not come up.
     failure: Arc<Mutex<Option<anyhow::Error>>>,
 }
@@ -63,6 +66,7 @@ pub fn serve(
     log_format: LogFormat,
     join: Vec<(String, u16)>,
 ) -> anyhow::Result<()> {
+    let watch = Arc::new(Mutex::new(Some(blocked_threads::watch("start"))));
     let preflight = Preflight::run(config, !join.is_empty(), false);
     preflight.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let prepared = preflight.accept()?;
@@ -114,6 +118,7 @@ pub fn serve(
         log_format,
         stop: Arc::default(),
         shards,
+        watch: Arc::clone(&watch),
         failure: Arc::default(),
     };
     let failure = Arc::clone(&start.failure);
@@ -199,6 +204,7 @@ async fn run_first(
         let signal = stop.recv().await;
         tracing::info!(signal = signal.map(Signal::name), "shutting down");
     };
+    let set_watch = |watch| *start.watch.lock().unwrap_or_else(PoisonError::into_inner) = watch;
     super::ballast::release_at_start(&effects, &start.options.config).await;
     let shard = match start_first_unless(stopped(), effects, &start.options, ports, start.shards).await {
         Err(error) if error.is::<Interrupted>() => return Ok(()),
@@ -210,6 +216,7 @@ async fn run_first(
         Ok(_served) => {
             announce_ready(&shard.services, &start.board, &start.readiness).await;
             supervisor::notify("READY=1");
+            set_watch(None);
             let controller = shard.services.controller.as_ref().expect("shard 0 has the controller");
             match select(pin!(stop.recv()), pin!(controller.left_behind())).await {
                 Either::Left((signal, _)) => {
@@ -226,6 +233,7 @@ async fn run_first(
     };
     start.readiness.set(false);
     supervisor::notify("STOPPING=1");
+    set_watch(Some(blocked_threads::watch("stop")));
     let began = shard.services.effects.clock().now();
     take_down(&shard).await;
     tracing::info!(took_ms = shard.services.effects.clock().now().since(began).as_millis(), "shut down");
