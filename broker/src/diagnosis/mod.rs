@@ -16,6 +16,7 @@ pub(crate) use self::metadata::cluster_stats;
 pub(crate) use self::nodes::{Question, answer_node, ask, of_cluster};
 pub(crate) use self::support::MetricsSource;
 pub(crate) use self::targets::{MissingTargets, kept_dead_letters};
+use crate::config::NodeRole;
 use crate::health::Kind;
 use crate::listeners::shedding::is_shedding;
 use crate::metrics::{Assessment, OfflineStats, ReplicationStats, ShardStats};
@@ -66,6 +67,9 @@ pub(crate) async fn assess<E: Effects>(shard: &Rc<ShardServices<E>>, census: Cen
     problems.extend(
         counts.into_iter().filter(|it| it.1 > 0).map(|it| Diagnosis::new(it.0, node).with_count(it.1)),
     );
+    if shard.config().quorum().role == NodeRole::Controller {
+        problems = problems.into_iter().map(|it| it.of_controller(node)).collect();
+    }
     assessment.problems = Diagnosis::merged(problems);
     assessment.is_shedding = is_shedding(&shard.image(), shard.identity.node_id);
     assessment

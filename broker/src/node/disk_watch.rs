@@ -76,9 +76,7 @@ pub(super) async fn watch_disks<E: Effects>(services: Rc<ShardServices<E>>, cont
     let (mut stalls, mut stalled_samples, mut was_frozen) = (Stalls::default(), 0, false);
     while !services.stopping() {
         let mut samples = services.call_all(|shard| async move { sample(&shard) }).await.concat();
-        // `quorum-state` is no log, and the metadata log gets no appends while it is being written.
-        let quorum_state = Sample { has_pending: controller.is_storing_ballot(), progress: 0 };
-        samples.push((services.identity.directory, quorum_state));
+        samples.push(sample_ballot(&services, &controller));
         let full_metadata_log = sample_full_metadata_log(&services, &controller);
         if let Some(metadata) = full_metadata_log {
             samples.retain(|(directory, _)| *directory != services.identity.directory);
@@ -120,6 +118,11 @@ pub(super) fn sample<E: Effects>(shard: &ShardServices<E>) -> Vec<DirSample> {
         (manager.dir().directory_id(), Sample { has_pending, progress })
     });
     samples.collect()
+}
+
+/// The write of `quorum-state`. That file is no log, and the metadata log gets no appends while it is being written.
+pub(super) fn sample_ballot<E: Effects>(shard: &ShardServices<E>, controller: &Controller<E>) -> DirSample {
+    (shard.identity.directory, Sample { has_pending: controller.is_storing_ballot(), progress: 0 })
 }
 
 /// The writes of the metadata log, if its disk is full. Other logs may still complete writes to the blocks that they have.

@@ -18,7 +18,7 @@ use crate::shard::services::ShardServices;
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Rounds for which a load may last before it is a problem, and for which a damaged read is one.
+/// Rounds for which a load or a wait for the controller may last before it is a problem, and for which a damaged read is one.
 const ROUNDS_MAX: u32 = 10;
 
 /// A stall is reported after this long, whatever `millrace.disk.timeout.ms` allows.
@@ -35,6 +35,9 @@ pub(super) struct HealthWatch {
     targets: MissingTargets,
     rounds_loading_stores: u32,
     rounds_without_table: u32,
+    /// The end of the committed metadata, and the rounds for which a change has waited there.
+    waiting_commit: (i64, u32),
+    rounds_without_lease: u32,
     corrupt_reads: u64,
     /// Rounds until the last damaged read is no longer reported.
     rounds_of_corruption: u32,
@@ -53,7 +56,8 @@ impl HealthWatch {
             (disk_watch::sample(&shard), store::stats(&shard).loading > 0, corrupt_reads)
         });
         let parts = parts.await;
-        self.review_disks(shard, &Vec::from_iter(parts.iter().flat_map(|it| it.0.iter().copied())));
+        self.review_disks(shard, parts.iter().flat_map(|it| it.0.iter().copied()).collect());
+        self.review_quorum(shard);
         self.review_loads(shard, parts.iter().any(|it| it.1));
         self.review_reads(shard.replicas.problems(), parts.iter().map(|it| it.2).sum());
         review_thresholds(shard).await;
@@ -69,23 +73,50 @@ impl HealthWatch {
     }
 
     /// Unlike `disk_watch`, this also covers a broker that has no other to hand over to.
-    fn review_disks<E: Effects>(&mut self, shard: &ShardServices<E>, samples: &[disk_watch::DirSample]) {
+    fn review_disks<E: Effects>(
+        &mut self,
+        shard: &ShardServices<E>,
+        mut samples: Vec<disk_watch::DirSample>,
+    ) {
         if planted(Mutant::HidesStalledDisk) {
             return;
         }
+        // A full disk of the metadata log also holds up ballots and causes a handover, but is reported as `DiskFull`.
+        let controller =
+            shard.controller.as_ref().filter(|it| disk_watch::sample_full_metadata_log(shard, it).is_none());
+        samples.extend(controller.map(|it| disk_watch::sample_ballot(shard, it)));
         let timeout = shard.config().disk_timeout().map_or(STALL_MAX, |it| it.min(STALL_MAX));
-        let stalled = self.stalls.observe_after(INTERVAL, samples, Some(timeout));
+        let stalled = self.stalls.observe_after(INTERVAL, &samples, Some(timeout));
         let dirs = shard.logs.dirs().all().iter().filter(|dir| stalled.contains(&dir.directory_id()));
         let cause = || format!("no write has completed for over {timeout:?}");
         let mut found = BTreeMap::from_iter(dirs.map(|dir| (Subject::from(dir.path()), cause())));
-        // A broker also hands over when the disk of its metadata log is full, which is reported as `DiskFull`.
-        let handed_over = shard.controller.as_ref().filter(|it| it.is_disk_stalled());
-        if found.is_empty()
-            && handed_over.is_some_and(|it| disk_watch::sample_full_metadata_log(shard, it).is_none())
-        {
+        if found.is_empty() && controller.is_some_and(|it| it.is_disk_stalled()) {
             found.insert(Subject::Broker, "it has handed its leaderships to other nodes".to_owned());
         }
         shard.replicas.problems().replace(Kind::DiskStalled, found);
+    }
+
+    /// An active controller that cannot write keeps its role if the others are no majority, so `NoController` does not cover that.
+    fn review_quorum<E: Effects>(&mut self, shard: &ShardServices<E>) {
+        let Some(controller) = &shard.controller else { return };
+        let (progress, here) = (controller.current_log_progress(), shard.identity.node_id);
+        // A node that is out of service reports the cause of that.
+        let has_leader = progress.leader.is_some() && controller.is_available() && !controller.is_alone();
+        let (committed, (before, rounds)) = (progress.high_watermark.0, self.waiting_commit);
+        let waits = has_leader && committed < progress.log_end.0 && committed == before;
+        self.waiting_commit = (committed, if waits { rounds.saturating_add(1) } else { 0 });
+        let lacks_lease = has_leader
+            && shard.config().quorum().role != NodeRole::Controller
+            && shard.image().broker(here).is_some_and(|own| own.is_active())
+            && !shard.replicas.has_lease();
+        self.rounds_without_lease = if lacks_lease { self.rounds_without_lease.saturating_add(1) } else { 0 };
+        let waited = [
+            (self.waiting_commit.1, "a metadata change has not been committed"),
+            (self.rounds_without_lease, "the active controller has not renewed its lease"),
+        ];
+        let found = waited.into_iter().find(|(rounds, _)| *rounds > ROUNDS_MAX);
+        let found = found.map(|(_, what)| (Subject::Broker, format!("{what} for over {ROUNDS_MAX} s")));
+        shard.replicas.problems().replace(Kind::QuorumStalled, found.into_iter().collect());
     }
 
     /// A load that fails raises its own problem. This notices one that does not end.

@@ -3,11 +3,15 @@
 use net::protocol::ErrorCode;
 use serde::{Deserialize, Serialize};
 
+use super::health::named_nodes;
 use super::{Kind, Problem, Scope, Severity, named_brokers};
 use crate::{Client, Error, Result};
 
 /// The type of the resource whose description is a cluster's [`Health`], or a part of a node's support data.
 pub const HEALTH_RESOURCE_TYPE: i8 = 114;
+
+/// A dedicated controller has no topics to purge or move.
+const CONTROLLER_DISK_CURE: &str = "Add space, or remove other files from the disk. A controller that cannot write its metadata log does not count toward the quorum.";
 
 /// One subject that has a problem, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +43,9 @@ pub struct Diagnosis {
     pub command: Vec<String>,
     /// The nodes that have it.
     pub nodes: Vec<i32>,
+    /// Those of them that are dedicated controllers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub controllers: Vec<i32>,
     /// The number of subjects that have it.
     pub count: u64,
     /// The first [`Self::CAUSES_MAX`] of them.
@@ -54,7 +61,7 @@ impl Diagnosis {
     pub fn new(kind: Kind, node: i32) -> Self {
         let is_of_cluster = matches!(kind.scope(), Scope::Metadata | Scope::Cluster);
         let nodes = if is_of_cluster { Vec::new() } else { vec![node] };
-        let problem = Problem::new(kind.code(), kind.severity(), summary(kind, &nodes), kind.cure());
+        let problem = Problem::new(kind.code(), kind.severity(), summary(kind, &nodes, &[]), kind.cure());
         Self { nodes, ..problem.into() }
     }
 
@@ -63,6 +70,20 @@ impl Diagnosis {
     pub fn unresponsive(nodes: Vec<i32>) -> Option<Self> {
         let found = Self::new(Kind::BrokerUnresponsive, *nodes.first()?).with_count(nodes.len() as u64);
         Some(Self { summary: named_brokers(&nodes, "does not respond", "do not respond"), nodes, ..found })
+    }
+
+    /// The same problem, if `node` is a dedicated controller that reports it as its own.
+    #[must_use]
+    pub fn of_controller(mut self, node: i32) -> Self {
+        let is_own = self.nodes == [node] && !matches!(self.scope(), Scope::Metadata | Scope::Cluster);
+        let Some(kind) = self.known_kind().filter(|_| is_own) else { return self };
+        self.controllers = vec![node];
+        self.summary = summary(kind, &self.nodes, &self.controllers);
+        self.cure = match kind {
+            Kind::DiskFull | Kind::DiskNearlyFull => CONTROLLER_DISK_CURE.to_owned(),
+            _ => self.cure.replace("he broker", "he controller"),
+        };
+        self
     }
 
     /// Set the number of subjects.
@@ -99,7 +120,8 @@ impl Diagnosis {
     #[must_use]
     pub fn cause_lines(&self) -> Vec<String> {
         let line = |it: &Cause| {
-            let node = it.node.map(|node| format!("broker {node}")).unwrap_or_default();
+            let role = |node| if self.controllers.contains(&node) { "controller" } else { "broker" };
+            let node = it.node.map(|node| format!("{} {node}", role(node))).unwrap_or_default();
             Vec::from_iter([&*node, &it.subject, &it.cause].into_iter().filter(|it| !it.is_empty()))
                 .join(": ")
         };
@@ -130,9 +152,15 @@ impl Diagnosis {
 
     fn merge(&mut self, other: Self) {
         let known = self.nodes.len();
-        self.nodes.extend(other.nodes);
-        self.nodes.sort_unstable();
-        self.nodes.dedup();
+        // The advice for brokers is the fuller one.
+        if self.controllers.len() == known && known > 0 && other.controllers.len() < other.nodes.len() {
+            self.cure = other.cure;
+        }
+        for (all, more) in [(&mut self.nodes, other.nodes), (&mut self.controllers, other.controllers)] {
+            all.extend(more);
+            all.sort_unstable();
+            all.dedup();
+        }
         // Two reports about the same nodes may count the same subjects.
         let is_new = self.nodes.len() > known;
         self.count =
@@ -141,7 +169,7 @@ impl Diagnosis {
         if let Some(kind) = self.known_kind().filter(|_| is_new)
             && !matches!(kind.scope(), Scope::Metadata | Scope::Cluster)
         {
-            self.summary = summary(kind, &self.nodes);
+            self.summary = summary(kind, &self.nodes, &self.controllers);
         }
     }
 
@@ -156,17 +184,12 @@ impl Diagnosis {
 
 /// A broker that reports a full disk is running, so neither starting it nor waiting for its replicas helps.
 fn advise_on_full_disks(problems: &mut [Diagnosis]) {
-    let Some(full) = nodes_with(problems, Kind::DiskFull) else { return };
+    let Some(found) = find(problems, Kind::DiskFull) else { return };
+    let full = Vec::from_iter(found.nodes.iter().copied().filter(|it| !found.controllers.contains(it)));
     for problem in problems {
         match (problem.known_kind(), problem.nodes.first().copied()) {
             (Some(Kind::BrokerDown), Some(id)) if full.contains(&id) => {
-                problem.cure = format!(
-                    "Broker {id} is running, but its disk is full. Free some space, and it returns by itself."
-                );
-                problem.command.clear();
-                if problem.count == 1 {
-                    problem.summary = format!("broker {id} is fenced with a full disk");
-                }
+                blame_disk(problem, id, "full", "Free some space, and it returns by itself.");
             }
             (Some(Kind::OfflineReplicas), Some(id)) if full.contains(&id) => {
                 problem.cure = format!(
@@ -174,7 +197,7 @@ fn advise_on_full_disks(problems: &mut [Diagnosis]) {
                     Kind::OfflineReplicas.cure()
                 );
             }
-            (Some(Kind::UnderReplicated), _) => {
+            (Some(Kind::UnderReplicated), _) if !full.is_empty() => {
                 problem.cure = format!(
                     "Replicas cannot catch up on a full disk, and {} one. Free some space, and bring back any missing broker or disk. Do not stop another broker until then.",
                     named_brokers(&full, "has", "have")
@@ -187,19 +210,13 @@ fn advise_on_full_disks(problems: &mut [Diagnosis]) {
 
 /// A node that reports a stalled disk is running too, and returns by itself.
 fn advise_on_stalled_disks(problems: &mut [Diagnosis]) {
-    let Some(stalled) = nodes_with(problems, Kind::DiskStalled) else { return };
+    let Some(stalled) = find(problems, Kind::DiskStalled).map(|it| it.nodes.clone()) else { return };
     for problem in problems {
         match (problem.known_kind(), problem.nodes.first().copied()) {
             (Some(Kind::BrokerDown), Some(id)) if stalled.contains(&id) => {
-                problem.cure = format!(
-                    "Broker {id} is running, but its disk is stalled. It returns when the disk responds."
-                );
-                problem.command.clear();
-                if problem.count == 1 {
-                    problem.summary = format!("broker {id} is fenced with a stalled disk");
-                }
+                blame_disk(problem, id, "stalled", "It returns when the disk responds.");
             }
-            (Some(Kind::NoController | Kind::VoterDown), _) => {
+            (Some(Kind::NoController | Kind::QuorumStalled | Kind::VoterDown), _) => {
                 let advice = "A voter with a stalled disk counts as down, so check the stalled disks first.";
                 if !problem.cure.starts_with(advice) {
                     problem.cure = format!("{advice} {}", problem.cure);
@@ -210,8 +227,17 @@ fn advise_on_stalled_disks(problems: &mut [Diagnosis]) {
     }
 }
 
-fn nodes_with(problems: &[Diagnosis], kind: Kind) -> Option<Vec<i32>> {
-    problems.iter().find(|it| it.known_kind() == Some(kind)).map(|it| it.nodes.clone())
+/// Replace the advice to start a broker that is `down`, because it runs with a disk in this `state`.
+fn blame_disk(down: &mut Diagnosis, id: i32, state: &str, cure: &str) {
+    down.cure = format!("Broker {id} is running, but its disk is {state}. {cure}");
+    down.command.clear();
+    if down.count == 1 {
+        down.summary = format!("broker {id} is fenced with a {state} disk");
+    }
+}
+
+fn find(problems: &[Diagnosis], kind: Kind) -> Option<&Diagnosis> {
+    problems.iter().find(|it| it.known_kind() == Some(kind))
 }
 
 /// Restored voters wait for each other, so they elect no controller if the copy of one is missing.
@@ -226,17 +252,30 @@ fn advise_on_restore(problems: &mut [Diagnosis]) {
     }
 }
 
-fn summary(kind: Kind, nodes: &[i32]) -> String {
-    match nodes {
-        [] => format!("the cluster has {}", kind.what()),
-        _ => format!("{} {}", named_brokers(nodes, "has", "have"), kind.what()),
-    }
+fn summary(kind: Kind, nodes: &[i32], controllers: &[i32]) -> String {
+    let role = match controllers.len() {
+        _ if nodes.is_empty() => return format!("the cluster has {}", kind.what()),
+        0 => "broker",
+        count if count == nodes.len() => "controller",
+        _ => "node",
+    };
+    format!("{} {}", named_nodes(role, nodes, "has", "have"), kind.what())
 }
 
 impl From<Problem> for Diagnosis {
     fn from(Problem { kind, severity, summary, cure, command, broker }: Problem) -> Self {
         let (kind, nodes) = (kind.to_owned(), Vec::from_iter(broker));
-        Self { kind, severity, summary, cure, command, nodes, count: 1, causes: Vec::new() }
+        Self {
+            kind,
+            severity,
+            summary,
+            cure,
+            command,
+            nodes,
+            controllers: Vec::new(),
+            count: 1,
+            causes: Vec::new(),
+        }
     }
 }
 
@@ -338,6 +377,33 @@ mod tests {
         assert_eq!((&*down.summary, down.command.len()), ("broker 3 is fenced with a full disk", 0));
         assert!(behind.cure.contains("a full disk, and broker 3 has one"), "{}", behind.cure);
         assert_eq!(combined(2)[1].summary, "broker 3 is down");
+    }
+
+    #[test]
+    fn offline_replicas_on_a_full_disk_need_space_first() {
+        let cure = |full| {
+            let problems = [Diagnosis::new(Kind::DiskFull, full), Diagnosis::new(Kind::OfflineReplicas, 1)];
+            Diagnosis::merged(problems).swap_remove(1).cure
+        };
+        assert!(cure(1).starts_with("Free some space on broker 1 first"), "{}", cure(1));
+        assert_eq!(cure(2), Kind::OfflineReplicas.cure());
+    }
+
+    #[test]
+    fn a_dedicated_controller_is_not_called_a_broker() {
+        let full = |node| Diagnosis::new(Kind::DiskFull, node).with_cause("/d", None, "");
+        let behind = Problem::new("under_replicated", Severity::Warning, "behind", "Wait.");
+        let alone = Diagnosis::merged([full(11).of_controller(11), behind.into()]);
+        assert_eq!(
+            (&*alone[0].summary, &*alone[0].cure),
+            ("controller 11 has a full disk", CONTROLLER_DISK_CURE)
+        );
+        assert_eq!(alone[1].cure, "Wait.");
+        let both = &Diagnosis::merged([full(11).of_controller(11), full(1)])[0];
+        assert_eq!((&*both.summary, &*both.cure), ("nodes 1 and 11 have a full disk", Kind::DiskFull.cure()));
+        assert_eq!(both.cause_lines(), ["controller 11: /d", "broker 1: /d"]);
+        let down = Outline::new(3, vec![11], Vec::new()).diagnoses();
+        assert!(down.iter().all(|it| it.clone().of_controller(11) == *it));
     }
 
     #[test]

@@ -90,15 +90,20 @@ pub fn counted(count: usize, one: &str, several: &str) -> String {
 
 /// Brokers with the singular or the plural of a verb: "broker 1 is", "brokers 1 and 2 are".
 pub fn named_brokers(ids: &[i32], one: &str, several: &str) -> String {
+    named_nodes("broker", ids, one, several)
+}
+
+/// The same for nodes in any role.
+pub(super) fn named_nodes(role: &str, ids: &[i32], one: &str, several: &str) -> String {
     match ids {
-        [id] => format!("broker {id} {one}"),
+        [id] => format!("{role} {id} {one}"),
         [others @ .., last] if ids.len() <= NAMED_MAX => {
             format!(
-                "brokers {} and {last} {several}",
+                "{role}s {} and {last} {several}",
                 Vec::from_iter(others.iter().map(i32::to_string)).join(", ")
             )
         }
-        _ => format!("{} brokers {several}", ids.len()),
+        _ => format!("{} {role}s {several}", ids.len()),
     }
 }
 

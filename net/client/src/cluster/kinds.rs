@@ -76,6 +76,9 @@ kinds! {
     /// Pending writes do not complete. The subject is the directory.
     DiskStalled = "disk_stalled", Critical, Degraded, "a stalled disk",
         "Writes do not complete. Check the device and `dmesg`. The broker recovers when the disk responds.";
+    /// There is an active controller, but it cannot commit a change, or does not renew this broker's lease.
+    QuorumStalled = "quorum_stalled", Critical, Degraded, "no working quorum",
+        "Leaders, topics and settings may not change, and a broker without a lease serves no replicated partitions. Check the disks of the voters and the network between the nodes. `millrace cluster quorum` shows which voters are behind.";
     /// A shard does not respond, so the node's list of problems is out of date.
     ShardStalled = "shard_stalled", Critical, Degraded, "a shard that does not respond",
         "Its clients wait, and other problems go unreported. Check the load of the machine and the broker's log. If this lasts, restart the broker.";

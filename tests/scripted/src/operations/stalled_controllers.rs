@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use broker::node::simulated::{problems, watch_health};
 use model::NodeId;
 use net::protocol::create_topics::{CreatableTopic, CreateTopicsRequest};
 use net::protocol::metadata::MetadataRequest;
@@ -121,6 +122,51 @@ fn any_dedicated_controller_can_lose_its_disk_for_a_while() {
                 assert!(nodes[place].shard.image().topic("meanwhile").is_some(), "{trouble:?} on {id}");
             });
         }
+    }
+}
+
+/// Whether the cluster has no controller, or `node` itself reports that the quorum has stalled.
+async fn reports_quorum(via: &Broker, node: &str) -> bool {
+    let is_own = |code, text: &str| code == "quorum_stalled" && text.contains(&format!("{node}: "));
+    problems(&via.shard).await.iter().any(|(code, text)| code == "no_controller" || is_own(code, text))
+}
+
+/// If the active controller is one of the two, it keeps its role.
+#[test]
+fn two_hung_voters_are_reported_by_the_third() {
+    for healthy in 0..3 {
+        in_world(2336, async |world| {
+            let brokers = cluster(&world).await;
+            brokers.iter().for_each(|it| watch_health(&it.shard));
+            (0..3).filter(|it| *it != healthy).for_each(|it| world.disk(NAMES[it]).stall(HANG));
+            request_change(&world, &brokers[healthy]).await;
+            pause(&world, 15_000).await;
+            assert_eq!(controller(&brokers[healthy]), (healthy > 0).then_some(NodeId(1)));
+            assert!(reports_quorum(&brokers[healthy], &format!("broker {}", healthy + 1)).await, "{healthy}");
+            Trouble::Hung.end(&world, NAMES[0]).await;
+            assert_eq!(problems(&brokers[healthy].shard).await, []);
+        });
+    }
+}
+
+#[test]
+fn two_hung_dedicated_controllers_are_reported() {
+    const NODES: [(i32, &str); 4] =
+        [(1, "broker"), (11, "controller"), (12, "controller"), (13, "controller")];
+    for healthy in 11..=13 {
+        in_world(2337, async |world| {
+            let nodes = start_all(&world, &NODES, &static_voters(&world, &[11, 12, 13])).await;
+            nodes.iter().for_each(|it| watch_health(&it.shard));
+            (11..=13).filter(|id| *id != healthy).for_each(|id| world.disk(&name(id)).stall(HANG));
+            request_change(&world, &nodes[0]).await;
+            pause(&world, 15_000).await;
+            assert!(reports_quorum(&nodes[0], &format!("controller {healthy}")).await, "{healthy}");
+            let found = problems(&nodes[0].shard).await;
+            assert!(
+                found.iter().any(|it| it.0 == "disk_stalled" && it.1.starts_with("controllers")),
+                "{found:?}"
+            );
+        });
     }
 }
 
