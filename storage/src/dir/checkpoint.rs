@@ -41,6 +41,13 @@ pub(crate) fn copy_of(name: &str) -> Option<String> {
 /// One offset per partition, or one epoch.
 pub(crate) type Offsets = BTreeMap<TopicPartition, Offset>;
 
+/// How far the logs that have lost their recovery points are durable after a clean stop. Without this, one that has also lost its end would
+/// look complete, and its offsets would be used again.
+pub(crate) fn flushed_at_clean_stop(recovery_points: &Offsets, high_watermarks: &Offsets) -> Offsets {
+    let lost = high_watermarks.iter().filter(|(tp, _)| !recovery_points.contains_key(*tp));
+    lost.map(|(tp, offset)| (tp.clone(), *offset)).collect()
+}
+
 /// Format a checkpoint that `after` yields piece by piece: the entries behind a partition, none at the end.
 pub(crate) fn format_offsets(
     mut after: impl FnMut(Option<&TopicPartition>) -> Vec<(TopicPartition, Offset)>,

@@ -25,8 +25,8 @@ use runtime::{Clock, Disk, Effects};
 
 use crate::dir::checkpoint::{
     CLEANER_FILE, FLUSHED_FILE, HIGH_WATERMARK_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE,
-    PROMOTED_FILE, RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, format_offsets,
-    parse_partition_metadata,
+    PROMOTED_FILE, RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, flushed_at_clean_stop,
+    format_offsets, parse_partition_metadata,
 };
 use crate::dir::files::remove_if_there;
 use crate::dir::meta_properties::MetaProperties;
@@ -197,6 +197,11 @@ impl LogDir {
                 state.changes += 1;
                 state.changed[which] = state.changes;
             }
+        }
+        if clean {
+            let of = |which: Checkpoint| &state.checkpoints[which as usize];
+            let flushed = flushed_at_clean_stop(of(Checkpoint::RecoveryPoint), of(Checkpoint::HighWatermark));
+            state.checkpoints[Checkpoint::Flushed as usize] = flushed;
         }
         let has_lost_writes = read_optional(disk, &path.join(lost_writes::MARKER_FILE), 0).await?.is_some();
         Ok(Arc::new(Self {

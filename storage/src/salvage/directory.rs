@@ -16,8 +16,8 @@ use super::source::Source;
 use super::{Examined, failed, list};
 use crate::dir::checkpoint::{
     FLUSHED_FILE, HIGH_WATERMARK_FILE, LEADER_EPOCH_FILE, LOG_START_FILE, Offsets, PARTITION_METADATA_FILE,
-    RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, format_offsets, format_partition_metadata,
-    parse_epochs, parse_offsets, parse_partition_metadata,
+    RECOVERY_POINT_FILE, SALVAGED_FILE, VIEW_FILE, copy_of, flushed_at_clean_stop, format_offsets,
+    format_partition_metadata, parse_epochs, parse_offsets, parse_partition_metadata,
 };
 use crate::dir::meta_properties::MetaProperties;
 use crate::dir::{
@@ -89,14 +89,21 @@ impl Directory {
         };
         let is_journal =
             |name: &String| name.strip_prefix(JOURNAL_NAME_START).is_some_and(|it| it.parse::<u32>().is_ok());
+        let (recovery_points, high_watermarks) =
+            (offsets(RECOVERY_POINT_FILE)?, offsets(HIGH_WATERMARK_FILE)?);
+        let flushed = if is_clean {
+            flushed_at_clean_stop(&recovery_points, &high_watermarks)
+        } else {
+            offsets(FLUSHED_FILE)?
+        };
         let mut this = Self {
             path: path.to_owned(),
             meta,
             was_flushed: is_clean || path.join(QUICK_STOP_FILE).exists(),
-            recovery_points: offsets(RECOVERY_POINT_FILE)?,
+            recovery_points,
             log_starts: Offsets::new(),
-            high_watermarks: offsets(HIGH_WATERMARK_FILE)?,
-            flushed: if is_clean { Offsets::new() } else { offsets(FLUSHED_FILE)? },
+            high_watermarks,
+            flushed,
             salvaged: offsets(SALVAGED_FILE)?,
             has_views: false,
             journals: list(path)?.into_iter().filter(is_journal).collect(),

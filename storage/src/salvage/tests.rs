@@ -146,6 +146,16 @@ fn without_segments_and_checkpoints_a_snapshot_keeps_the_offsets() {
 }
 
 #[test]
+fn without_its_recovery_point_the_high_watermark_shows_that_a_log_lost_its_end() {
+    let it = Fixture::new("watermark");
+    it.write("recovery-point-offset-checkpoint", b"garbage");
+    it.write("replication-offset-checkpoint", b"0\n1\nt 0 18\n");
+    it.write(&segment(12), &batches(12..14));
+    assert_eq!(it.examine().0, [(14, 18)]);
+    it.repair();
+}
+
+#[test]
 fn after_a_crash_its_index_shows_that_the_first_segment_is_missing() {
     let it = Fixture::new("first");
     fs::remove_file(it.0.join(".kafka_cleanshutdown")).unwrap();

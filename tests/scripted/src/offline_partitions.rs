@@ -171,6 +171,36 @@ fn a_damaged_log_can_be_read_and_has_no_replica_in_sync() {
 }
 
 #[test]
+fn a_log_that_lost_its_end_and_its_recovery_point_does_not_reuse_offsets() {
+    const RECOVERY_POINTS: &str = "/data/recovery-point-offset-checkpoint";
+    for is_missing in [false, true] {
+        in_world(99, async |world| {
+            stopped(&world, false).await;
+            let disk = world.disk("broker");
+            let mut log = disk.read(LOG).expect("there are four records");
+            log.truncate(log.len() / 2);
+            disk.set_content(LOG, log);
+            disk.set_content(RECOVERY_POINTS, b"garbage".to_vec());
+            for path in disk.files() {
+                let is_snapshot =
+                    path.starts_with("/data/t-1") && path.extension().is_some_and(|it| it == "snapshot");
+                if is_snapshot || (is_missing && path == Path::new(RECOVERY_POINTS)) {
+                    world.node("broker").disk().remove_file(&path).await.unwrap();
+                }
+            }
+            for start in 0..2 {
+                let broker = Broker::start(world.node("broker"), 2, &[]).await;
+                let mut client = Client::connect(&world.node("client"), broker.address).await;
+                let produced = produce(&mut client, "t", &[0, 1], -1, "v").await;
+                assert_eq!(produced, Some(vec![(0, start), (KAFKA_STORAGE_ERROR, -1)]), "{is_missing}");
+                broker.stop().await;
+                world.kill("broker");
+            }
+        });
+    }
+}
+
+#[test]
 fn groups_of_a_damaged_partition_have_no_coordinator() {
     in_world(97, async |world| {
         stopped(&world, true).await;
