@@ -170,6 +170,26 @@ fn two_hung_dedicated_controllers_are_reported() {
     }
 }
 
+/// The quorum cannot commit the fencing, so the broker's metadata still shows it as active.
+#[test]
+fn a_broker_that_lost_its_lease_to_a_stalled_quorum_reports_it() {
+    const NODES: [(i32, &str); 4] =
+        [(1, "broker"), (11, "controller"), (12, "controller"), (13, "controller")];
+    in_world(2338, async |world| {
+        let nodes = start_all(&world, &NODES, &static_voters(&world, &[11, 12, 13])).await;
+        watch_health(&nodes[0].shard);
+        assert_eq!(controller(&nodes[0]), Some(NodeId(11)));
+        for id in [11, 12] {
+            world.disk(&name(id)).stall(HANG);
+        }
+        world.partition(&name(1), &name(11));
+        pause(&world, 20_000).await;
+        let found = problems(&nodes[0].shard).await;
+        let cause = "broker 1: the active controller has not renewed its lease";
+        assert!(found.iter().any(|it| it.0 == "quorum_stalled" && it.1.contains(cause)), "{found:?}");
+    });
+}
+
 /// The winner of an election has stored its ballot, but cannot write the first entry of its term.
 #[test]
 fn an_elected_voter_that_cannot_begin_its_term_hands_over() {
