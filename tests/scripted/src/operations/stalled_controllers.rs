@@ -22,6 +22,9 @@ const HANG: Duration = Duration::from_secs(40);
 /// `millrace.disk.timeout.ms`, an election and `broker.session.timeout.ms`, with a margin.
 const TAKEOVER_MS: u64 = 9_000;
 
+/// A cluster with dedicated controllers.
+const NODES: [(i32, &str); 4] = [(1, "broker"), (11, "controller"), (12, "controller"), (13, "controller")];
+
 #[derive(Debug, Clone, Copy)]
 enum Trouble {
     Hung,
@@ -106,8 +109,6 @@ fn the_controller_stays_while_the_others_are_no_majority() {
 /// One of the three is the active controller, and one passes the metadata on to the broker.
 #[test]
 fn any_dedicated_controller_can_lose_its_disk_for_a_while() {
-    const NODES: [(i32, &str); 4] =
-        [(1, "broker"), (11, "controller"), (12, "controller"), (13, "controller")];
     for trouble in [Trouble::Hung, Trouble::Full] {
         for (place, id) in [(1, 11), (2, 12), (3, 13)] {
             in_world(2332, async |world| {
@@ -151,8 +152,6 @@ fn two_hung_voters_are_reported_by_the_third() {
 
 #[test]
 fn two_hung_dedicated_controllers_are_reported() {
-    const NODES: [(i32, &str); 4] =
-        [(1, "broker"), (11, "controller"), (12, "controller"), (13, "controller")];
     for healthy in 11..=13 {
         in_world(2337, async |world| {
             let nodes = start_all(&world, &NODES, &static_voters(&world, &[11, 12, 13])).await;
@@ -173,8 +172,6 @@ fn two_hung_dedicated_controllers_are_reported() {
 /// The quorum cannot commit the fencing, so the broker's metadata still shows it as active.
 #[test]
 fn a_broker_that_lost_its_lease_to_a_stalled_quorum_reports_it() {
-    const NODES: [(i32, &str); 4] =
-        [(1, "broker"), (11, "controller"), (12, "controller"), (13, "controller")];
     in_world(2338, async |world| {
         let nodes = start_all(&world, &NODES, &static_voters(&world, &[11, 12, 13])).await;
         watch_health(&nodes[0].shard);
