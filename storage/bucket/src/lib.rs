@@ -7,6 +7,7 @@
 mod client;
 mod directory;
 mod fallback;
+mod http;
 mod location;
 mod probe;
 mod redact;

@@ -15,6 +15,7 @@ use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, RetryConfig};
 
 use crate::Error;
+use crate::http::Connector;
 use crate::redact::Secrets;
 
 /// Where credentials may come from.
@@ -40,8 +41,29 @@ pub(crate) enum Store {
     Directory(PathBuf),
 }
 
-type Options = BTreeMap<String, String>;
+/// Names and values. A later one overrides an earlier one.
+type Options = [(String, String)];
 type Built = Result<Box<dyn ObjectStore>, Box<dyn std::error::Error>>;
+
+/// A kind of bucket.
+struct Provider {
+    build: fn(&str, &Options, Credentials) -> Built,
+    /// How the names of its environment variables begin.
+    variables: &'static [&'static str],
+    has_option: fn(&str) -> bool,
+}
+
+const S3: Provider = Provider { build: s3, variables: &["AWS_"], has_option: is_key::<AmazonS3ConfigKey> };
+const GCS: Provider = Provider {
+    build: gcs,
+    variables: &["GOOGLE_", "SERVICE_ACCOUNT"],
+    has_option: is_key::<GoogleConfigKey>,
+};
+const AZURE: Provider = Provider {
+    build: azure,
+    variables: &["AZURE_", "IDENTITY_ENDPOINT"],
+    has_option: is_key::<AzureConfigKey>,
+};
 
 const FORMS: &str =
     "the URL must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX or file:///DIRECTORY";
@@ -63,18 +85,22 @@ impl Location {
     ///
     /// # Errors
     /// The URL or an option is invalid, or static credentials are missing.
-    pub fn new(url: &str, mut options: Options, credentials: Credentials) -> Result<Self, Error> {
+    pub fn new(
+        url: &str,
+        mut options: BTreeMap<String, String>,
+        credentials: Credentials,
+    ) -> Result<Self, Error> {
         options.retain(|_, value| !value.is_empty());
-        let secrets = Secrets::of(&options);
-        let (build, rest): (fn(&str, &Options, Credentials) -> Built, _) = match url.split_once("://") {
-            Some(("s3", rest)) => (s3, rest),
-            Some(("gs", rest)) => (gcs, rest),
-            Some(("az", rest)) => (azure, rest),
+        let (provider, rest) = match url.split_once("://") {
+            Some(("s3", rest)) => (S3, rest),
+            Some(("gs", rest)) => (GCS, rest),
+            Some(("az", rest)) => (AZURE, rest),
             Some(("file", _)) if !options.is_empty() => {
                 return Err(Error::new("a directory takes no options"));
             }
             Some(("file", path)) if path.starts_with('/') => {
-                return Ok(Self { url: url.to_owned(), store: Store::Directory(path.into()), secrets });
+                let (store, secrets) = (Store::Directory(path.into()), Secrets::of(&[]));
+                return Ok(Self { url: url.to_owned(), store, secrets });
             }
             _ => return Err(Error::new(FORMS)),
         };
@@ -82,13 +108,19 @@ impl Location {
         let prefix = Path::parse(prefix).ok().filter(|_| is_name(name) && !prefix.contains(['?', '#']));
         let prefix =
             prefix.ok_or_else(|| Error::new(format!("{FORMS}, without a user, a port or a query")))?;
-        options.iter().try_for_each(|(name, value)| check_option(name, value))?;
-        if options.iter().any(|(name, value)| is_endpoint(name) && value.starts_with("http://")) {
-            options.entry("allow_http".to_owned()).or_insert_with(|| "true".to_owned());
+        for (name, value) in &options {
+            check_option(name, value)
+                .map_err(|expected| Error::new(format!("the option {name} must be {expected}")))?;
+        }
+        let mut all = if credentials == Credentials::Platform { provider.environment()? } else { Vec::new() };
+        all.extend(options);
+        if all.iter().any(|(name, value)| is_endpoint(name) && value.starts_with("http://")) {
+            all.insert(0, ("allow_http".to_owned(), "true".to_owned()));
         }
         #[expect(deprecated, reason = "the other provider needs aws-lc")]
         let _installed_before = rustls::crypto::ring::default_provider().install_default();
-        let store = build(name, &options, credentials).map_err(|error| secrets.redact(&*error))?;
+        let secrets = Secrets::of(&all);
+        let store = (provider.build)(name, &all, credentials).map_err(|error| secrets.redact(&*error))?;
         Ok(Self {
             url: url.to_owned(),
             store: Store::Cloud(Arc::new(PrefixStore::new(store, prefix))),
@@ -108,6 +140,31 @@ impl fmt::Debug for Location {
     }
 }
 
+impl Provider {
+    /// The options in the environment. The library can read them too, but they would then be neither checked nor hidden in errors.
+    fn environment(&self) -> Result<Vec<(String, String)>, Error> {
+        let mut options = Vec::new();
+        for (variable, value) in std::env::vars_os() {
+            let (Some(variable), Some(value)) = (variable.to_str(), value.to_str()) else { continue };
+            // A Kubernetes secret that was made from a file ends with a line break.
+            let (name, value) = (variable.to_ascii_lowercase(), value.trim());
+            if self.variables.iter().any(|it| variable.starts_with(it))
+                && (self.has_option)(&name)
+                && !value.is_empty()
+            {
+                check_option(&name, value)
+                    .map_err(|expected| Error::new(format!("the variable {variable} must be {expected}")))?;
+                options.push((name, value.to_owned()));
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn is_key<K: FromStr>(name: &str) -> bool {
+    name.parse::<K>().is_ok()
+}
+
 fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte))
 }
@@ -116,8 +173,8 @@ fn is_endpoint(option: &str) -> bool {
     (option.contains("endpoint") && !option.contains("use_fabric")) || option.ends_with("base_url")
 }
 
-/// The library panics if it cannot form a URL or a header.
-fn check_option(name: &str, value: &str) -> Result<(), Error> {
+/// The library may panic if it cannot form a URL or a header. The error says what the value must be.
+fn check_option(name: &str, value: &str) -> Result<(), &'static str> {
     let is_url = || {
         value.parse::<hyper::Uri>().is_ok()
             && reqwest::Url::parse(value).is_ok_and(|it| matches!(it.scheme(), "http" | "https"))
@@ -133,7 +190,7 @@ fn check_option(name: &str, value: &str) -> Result<(), Error> {
     } else {
         return Ok(());
     };
-    Err(Error::new(format!("the option {name} must be {expected}")))
+    Err(expected)
 }
 
 fn configure<B, K: FromStr>(builder: B, options: &Options, set: fn(B, K, String) -> B) -> Result<B, String> {
@@ -157,44 +214,32 @@ fn retries() -> RetryConfig {
 }
 
 fn s3(name: &str, options: &Options, credentials: Credentials) -> Built {
-    let builder = if credentials == Credentials::Platform {
-        AmazonS3Builder::from_env()
-    } else {
-        AmazonS3Builder::new()
-    };
-    let builder = configure(builder, options, AmazonS3Builder::with_config)?;
+    let builder = configure(AmazonS3Builder::new(), options, AmazonS3Builder::with_config)?;
     let has = |key| builder.get_config_value(&key).is_some();
     let has_keys = has(AmazonS3ConfigKey::AccessKeyId) && has(AmazonS3ConfigKey::SecretAccessKey);
     require_keys(credentials, has_keys, "access_key_id and secret_access_key")?;
-    Ok(Box::new(builder.with_bucket_name(name).with_retry(retries()).build()?))
+    Ok(Box::new(builder.with_bucket_name(name).with_retry(retries()).with_http_connector(Connector).build()?))
 }
 
 fn gcs(name: &str, options: &Options, credentials: Credentials) -> Built {
-    let builder = if credentials == Credentials::Platform {
-        GoogleCloudStorageBuilder::from_env()
-    } else {
-        GoogleCloudStorageBuilder::new()
-    };
-    let builder = configure(builder, options, GoogleCloudStorageBuilder::with_config)?;
+    let builder =
+        configure(GoogleCloudStorageBuilder::new(), options, GoogleCloudStorageBuilder::with_config)?;
     let has = |key| builder.get_config_value(&key).is_some();
     let has_keys = has(GoogleConfigKey::ServiceAccount) || has(GoogleConfigKey::ServiceAccountKey);
     require_keys(credentials, has_keys, "service_account_path or service_account_key")?;
-    Ok(Box::new(builder.with_bucket_name(name).with_retry(retries()).build()?))
+    Ok(Box::new(builder.with_bucket_name(name).with_retry(retries()).with_http_connector(Connector).build()?))
 }
 
 fn azure(name: &str, options: &Options, credentials: Credentials) -> Built {
     use AzureConfigKey::{AccessKey, AuthorityId, ClientId, ClientSecret, CredentialType, SasKey};
-    let builder = if credentials == Credentials::Platform {
-        MicrosoftAzureBuilder::from_env()
-    } else {
-        MicrosoftAzureBuilder::new()
-    };
-    let builder = configure(builder, options, MicrosoftAzureBuilder::with_config)?;
+    let builder = configure(MicrosoftAzureBuilder::new(), options, MicrosoftAzureBuilder::with_config)?;
     let has = |key| builder.get_config_value(&key).is_some();
     let has_keys = has(AccessKey) || has(SasKey) || (has(ClientId) && has(ClientSecret) && has(AuthorityId));
     let ignores_keys = builder.get_config_value(&CredentialType).as_deref() == Some("managed_identity");
     require_keys(credentials, has_keys && !ignores_keys, "account_name and account_key")?;
-    Ok(Box::new(builder.with_container_name(name).with_retry(retries()).build()?))
+    Ok(Box::new(
+        builder.with_container_name(name).with_retry(retries()).with_http_connector(Connector).build()?,
+    ))
 }
 
 #[cfg(test)]

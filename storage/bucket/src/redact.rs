@@ -1,6 +1,5 @@
 //! Turns the library's errors into one line without secrets.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use regex_lite::Regex;
@@ -10,7 +9,7 @@ use crate::Error;
 /// The server chooses a part of the text.
 const ERROR_BYTES_MAX: usize = 450;
 
-/// An option is secret if its name has one of these.
+/// An option is secret if its name has one of these, unless it names a file.
 const SECRET_WORDS: [&str; 4] = ["key", "secret", "token", "proxy_url"];
 
 static REPLACEMENTS: LazyLock<[(Regex, &str); 5]> = LazyLock::new(|| {
@@ -26,12 +25,22 @@ static REPLACEMENTS: LazyLock<[(Regex, &str); 5]> = LazyLock::new(|| {
     .map(|(pattern, replacement)| (Regex::new(pattern).expect("the pattern is valid"), replacement))
 });
 
+/// What the TLS library's terms mean for an operator.
+const ADVICE: [(&str, &str); 4] = [
+    ("UnknownIssuer", "if the server is yours, add its CA to the system's, or to the file $SSL_CERT_FILE"),
+    ("CaUsedAsEndEntity", "the server needs a certificate that is not marked as a CA"),
+    ("No CA certificates", "install the package ca-certificates, or name a file in $SSL_CERT_FILE"),
+    ("InvalidContentType", "the server does not use TLS on this port"),
+];
+
 /// The secret values among the options.
 pub(crate) struct Secrets(Vec<String>);
 
 impl Secrets {
-    pub(crate) fn of(options: &BTreeMap<String, String>) -> Self {
-        let secret = options.iter().filter(|(name, _)| SECRET_WORDS.iter().any(|word| name.contains(word)));
+    pub(crate) fn of(options: &[(String, String)]) -> Self {
+        let is_secret =
+            |name: &str| SECRET_WORDS.iter().any(|word| name.contains(word)) && !name.ends_with("_file");
+        let secret = options.iter().filter(|(name, _)| is_secret(name));
         let mut values = Vec::from_iter(secret.map(|(_, value)| value.clone()));
         // One may contain another.
         values.sort_by_key(|value| std::cmp::Reverse(value.len()));
@@ -47,6 +56,9 @@ impl Secrets {
         text = self.0.iter().fold(text, |text, secret| text.replace(secret, "[hidden]"));
         for (pattern, replacement) in &*REPLACEMENTS {
             text = pattern.replace_all(&text, *replacement).into_owned();
+        }
+        if let Some((_, advice)) = ADVICE.iter().find(|(term, _)| text.contains(term)) {
+            text = format!("{text}; {advice}");
         }
         // The cause is at the end.
         if text.len() > ERROR_BYTES_MAX {
@@ -65,7 +77,7 @@ mod tests {
     #[test]
     fn an_error_keeps_its_cause_and_loses_its_secrets() {
         let options = [("access_key_id", "hunter"), ("secret_access_key", "hunter2"), ("region", "eu")];
-        let secrets = Secrets::of(&options.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+        let secrets = Secrets::of(&options.map(|(name, value)| (name.to_owned(), value.to_owned())));
         for (text, expected) in [
             ("hunter2 in\neu", "[hidden] in eu"),
             ("PUT https://a:b@host/x?sig=abc in 1s", "PUT https://host/x in 1s"),

@@ -9,6 +9,7 @@ import subprocess
 
 from . import families
 from .broker import free_address
+from .cloud_mocks import GoogleFront, Mock
 from .cluster import until
 from .network import OWN_IP
 from .reference_brokers import installed
@@ -95,30 +96,74 @@ class S3(Server):
         return ".log<" in self.request(f"?prefix={prefix}")
 
 
+class Https(Mock):
+    """An S3 server with TLS in front of it."""
+
+    def __init__(self, s3, authority):
+        super().__init__(lambda request: request.forward(s3.endpoint), authority)
+        self.s3, self.has_records = s3, s3.has_records
+
+    def settings(self, prefix, **changed):
+        return self.s3.settings(prefix, **{"endpoint": self.url, **changed})
+
+
+class Google(Server):
+    """fake-gcs-server, with a `GoogleFront` that serves HTTPS."""
+
+    EMULATOR, VERSION = f"http://{OWN_IP}:4443", "v1.56.1"
+
+    def __init__(self, home, authority):
+        program = families.CACHE / f"fake-gcs-server-{self.VERSION}" / "fake-gcs-server"
+        if not program.exists():
+            families.run([families.go_command(), "install", f"github.com/fsouza/fake-gcs-server@{self.VERSION}"],
+                         env={**os.environ, "GOBIN": str(program.parent)})
+        super().__init__(home, [program, "-backend=memory", "-scheme=http", f"-host={OWN_IP}", "-port=4443", f"-public-host={OWN_IP}"])
+        self.authority, self.front, self.mock = authority, GoogleFront(home, self.EMULATOR, SECRET), None
+
+    def __enter__(self):
+        self.mock = Mock(self.front.respond, self.authority)
+        return super().__enter__()
+
+    def __exit__(self, *_):
+        self.mock.__exit__()
+        super().__exit__()
+
+    def create(self):
+        return curl("--json", '{"name": "acme"}', f"{self.EMULATOR}/storage/v1/b")
+
+    def settings(self, prefix, **changed):
+        return options(f"gs://acme/{prefix}", **{"base_url": self.mock.url, "service_account_key": self.front.account(), **changed})
+
+    def has_records(self, prefix):
+        return '.log"' in curl(f"{self.EMULATOR}/storage/v1/b/acme/o?prefix={prefix}")
+
+
 class Azure(Server):
-    """Azurite."""
+    """Azurite, over HTTPS."""
 
-    ENDPOINT, KEY, VERSION = f"http://{OWN_IP}:10000/account", base64.b64encode(SECRET.encode()).decode(), "3.38.0"
+    ENDPOINT, KEY, VERSION = f"https://{OWN_IP}:10000/account", base64.b64encode(SECRET.encode()).decode(), "3.38.0"
 
-    def __init__(self, home):
+    def __init__(self, home, authority):
         prefix = families.CACHE / f"azurite-{self.VERSION}"
         program = prefix / "node_modules/.bin/azurite-blob"
         if not program.exists():
             families.run([families.need("npm", "npm"), "install", "--prefix", prefix, "--no-audit", "--ignore-scripts", f"azurite@{self.VERSION}"])
         super().__init__(home, ["env", f"AZURITE_ACCOUNTS=account:{self.KEY}", families.need("node", "nodejs"), program, "--blobHost", OWN_IP,
-                                "--disableTelemetry", "--skipApiVersionCheck"])
+                                "--disableTelemetry", "--skipApiVersionCheck", "--oauth", "basic", "--cert", authority.server, "--key", authority.server])
+        self.authority = authority
 
     def request(self, method, **query):
         headers = [f"x-ms-date:{email.utils.formatdate(usegmt=True)}", "x-ms-version:2023-11-03"]
         signed = "\n".join([method, *[""] * 11, *headers, "/account/account/acme", *map(":".join, sorted(query.items()))])
         headers.append("authorization: SharedKey account:" + base64.b64encode(hmac.digest(SECRET.encode(), signed.encode(), "sha256")).decode())
-        return curl("-X", method, *(f"-H{it}" for it in headers), f"{self.ENDPOINT}/acme?{'&'.join(map('='.join, query.items()))}")
+        return curl("--cacert", self.authority.root, "-X", method, *(f"-H{it}" for it in headers),
+                    f"{self.ENDPOINT}/acme?{'&'.join(map('='.join, query.items()))}")
 
     def create(self):
         return self.request("PUT", restype="container")
 
-    def settings(self, prefix):
-        return options(f"az://acme/{prefix}", endpoint=self.ENDPOINT, account_name="account", account_key=self.KEY)
+    def settings(self, prefix, **changed):
+        return options(f"az://acme/{prefix}", **{"endpoint": self.ENDPOINT, "account_name": "account", "account_key": self.KEY, **changed})
 
     def has_records(self, prefix):
         return ".log<" in self.request("GET", restype="container", comp="list", prefix=prefix)

@@ -1,0 +1,162 @@
+//! The HTTP client that `object_store` uses. It wraps the library's own, which falls short in three ways:
+//!
+//! - Its timeout covers a whole request. On a link that is too slow for all the parts in flight, no upload would ever finish.
+//! - It reads a response of any length into memory.
+//! - It panics on some wrong responses to a batch, which would end the broker.
+
+mod batch;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{Either, select};
+use futures_util::stream;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::header::RANGE;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
+    HttpResponseBody, HttpService, ReqwestConnector,
+};
+use object_store::{ClientConfigKey, ClientOptions, PutPayload};
+use tokio::sync::oneshot;
+
+use self::batch::Batch;
+
+/// The longest documents are Azure's listings, with 5,000 objects of up to 2 KiB.
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
+/// The rest of an error page is not read.
+const ERROR_PAGE_BYTES_MAX: usize = 16 << 10;
+/// Ends a request that a server keeps alive with a trickle.
+const REQUEST_TIME_MAX: Duration = Duration::from_mins(15);
+
+/// Makes the clients for the bucket and for its credentials.
+#[derive(Debug)]
+pub(crate) struct Connector;
+
+impl HttpConnector for Connector {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        let option = |key| options.get_config_value(&key).unwrap_or_default();
+        let silence_max = humantime::parse_duration(&option(ClientConfigKey::Timeout)).map_err(|_| {
+            let source = "the option timeout must be a duration such as 30s".into();
+            object_store::Error::Generic { store: "HTTP", source }
+        })?;
+        let options = options.clone().with_timeout(REQUEST_TIME_MAX.max(silence_max));
+        let connect = |options: &ClientOptions| ReqwestConnector::default().connect(options);
+        let client = match connect(&options) {
+            // Plain HTTP works on a machine without CA certificates.
+            Err(_) if option(ClientConfigKey::AllowHttp) == "true" => {
+                connect(&options.with_no_system_certificates(true))
+            }
+            outcome => outcome,
+        };
+        Ok(HttpClient::new(Service { client: client?, silence_max }))
+    }
+}
+
+#[derive(Debug)]
+struct Service {
+    client: HttpClient,
+    /// The longest wait for the next bytes of a response.
+    silence_max: Duration,
+}
+
+#[async_trait::async_trait]
+impl HttpService for Service {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let (limit, batch) = (range_length(&request).unwrap_or(DOCUMENT_BYTES_MAX), Batch::of(&request));
+        let (head, body) = self.send(request).await?.into_parts();
+        let bounded = |limit| bounded(body, limit, self.silence_max);
+        let body = match batch {
+            _ if !head.status.is_success() => error_page(bounded(usize::MAX)).await.into(),
+            Some(batch) => batch.check(bounded(limit).bytes().await?).map_err(invalid)?.into(),
+            None => bounded(limit),
+        };
+        Ok(HttpResponse::from_parts(head, body))
+    }
+}
+
+impl Service {
+    /// The timeout begins when the socket has taken the whole body. Until then, the kernel ends a connection that makes no progress
+    /// for 30 s, because reqwest sets `TCP_USER_TIMEOUT`.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let ((head, body), (alive, dropped)) = (request.into_parts(), oneshot::channel());
+        let request = HttpRequest::from_parts(head, watched(body, alive).await?);
+        match select(Box::pin(self.client.execute(request)), dropped).await {
+            Either::Left((response, _)) => response,
+            Either::Right((_, response)) => within(self.silence_max, response).await?,
+        }
+    }
+}
+
+/// The same body, which drops `alive` when the connection has no more use for it.
+async fn watched(
+    mut body: HttpRequestBody,
+    alive: oneshot::Sender<()>,
+) -> Result<HttpRequestBody, HttpError> {
+    struct Last {
+        bytes: Bytes,
+        _alive: oneshot::Sender<()>,
+    }
+
+    impl AsRef<[u8]> for Last {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+
+    // This is a short document, which may rely on its length being derived from the body.
+    if body.as_bytes().is_some() {
+        return Ok(body);
+    }
+    let mut pieces = Vec::new();
+    while let Some(frame) = body.frame().await {
+        pieces.extend(frame?.into_data());
+    }
+    let last = pieces.pop().map(|bytes| Bytes::from_owner(Last { bytes, _alive: alive }));
+    Ok(PutPayload::from_iter(pieces.into_iter().chain(last)).into())
+}
+
+async fn within<T>(time: Duration, arrival: impl Future<Output = T>) -> Result<T, HttpError> {
+    tokio::time::timeout(time, arrival).await.map_err(|_| {
+        HttpError::new_boxed(
+            HttpErrorKind::Timeout,
+            format!("timed out: the server sent nothing for {time:?}").into(),
+        )
+    })
+}
+
+fn range_length(request: &HttpRequest) -> Option<usize> {
+    let (first, last) =
+        request.headers().get(RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+    Some(last.parse::<usize>().ok()?.saturating_add(1).saturating_sub(first.parse().ok()?))
+}
+
+/// This also hides the announced length, for which the library would reserve memory.
+fn bounded(body: HttpResponseBody, limit: usize, silence_max: Duration) -> HttpResponseBody {
+    let frames = stream::try_unfold((body, 0), move |(mut body, before)| async move {
+        let Some(frame) = within(silence_max, body.frame()).await?.transpose()? else { return Ok(None) };
+        let length = before + frame.data_ref().map_or(0, Bytes::len);
+        if length > limit {
+            return Err(invalid(format!("the response is longer than {limit} bytes")));
+        }
+        Ok(Some((frame, (body, length))))
+    });
+    HttpResponseBody::new(StreamBody::new(frames))
+}
+
+/// As much as arrives, so that the status is reported even if the page is broken.
+async fn error_page(mut body: HttpResponseBody) -> String {
+    let mut page = Vec::new();
+    while page.len() < ERROR_PAGE_BYTES_MAX
+        && let Some(Ok(frame)) = body.frame().await
+    {
+        page.extend(frame.data_ref().into_iter().flatten().take(ERROR_PAGE_BYTES_MAX - page.len()));
+    }
+    String::from_utf8_lossy(&page).into_owned()
+}
+
+fn invalid(cause: String) -> HttpError {
+    HttpError::new_boxed(HttpErrorKind::Decode, cause.into())
+}
