@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::{self, LocalBoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use object_store::path::Path;
@@ -21,6 +22,7 @@ use crate::{Bucket, Error, Location, Request, Stats, Upload, directory};
 /// For file operations and host name lookups.
 const BLOCKING_THREADS_PER_WORKER: usize = 8;
 const LISTED_AT_ONCE: usize = 1_000;
+const CANCELLED: &str = "the request was cancelled";
 
 /// A real bucket. Clones share the threads and the connections.
 #[derive(Debug, Clone)]
@@ -116,7 +118,7 @@ impl Client {
         }));
         Box::pin(async move {
             let mut task = task;
-            (&mut task.0).await.map_err(|_| Error::new("the request was cancelled"))?
+            (&mut task.0).await.map_err(|_| Error::new(CANCELLED))?
         })
     }
 }
@@ -142,7 +144,9 @@ impl Bucket for Client {
     fn upload(&self, key: &str) -> Request<Box<dyn Upload>> {
         let (store, path, client) = (self.store(Operation::Put), Path::from(key), self.clone());
         let begun = self.run(Operation::Put, async move { store.await?.put_multipart(&path).await });
-        Box::pin(async move { Ok(Box::new(Parts { upload: Some(begun.await?), client }) as _) })
+        Box::pin(async move {
+            Ok(Box::new(Parts { upload: Some(begun.await?), client, requests: Vec::new() }) as _)
+        })
     }
 
     fn get(&self, key: &str, range: Range<u64>) -> Request<Bytes> {
@@ -196,12 +200,17 @@ impl Bucket for Client {
 struct Parts {
     client: Client,
     upload: Option<Box<dyn MultipartUpload>>,
+    /// The parts of an abandoned upload would take bandwidth from the next attempt.
+    requests: Vec<AbortHandle>,
 }
 
 impl Upload for Parts {
     fn part(&mut self, content: Vec<Bytes>) -> Request<()> {
         let upload = self.upload.as_mut().expect("the upload is not complete");
-        self.client.run(Operation::Put, upload.put_part(PutPayload::from_iter(content)))
+        let (request, handle) =
+            abortable(self.client.run(Operation::Put, upload.put_part(PutPayload::from_iter(content))));
+        self.requests.push(handle);
+        Box::pin(async move { request.await.map_err(|_| Error::new(CANCELLED))? })
     }
 
     fn complete(mut self: Box<Self>) -> Request<()> {
@@ -215,6 +224,7 @@ impl Upload for Parts {
 
 impl Drop for Parts {
     fn drop(&mut self) {
+        self.requests.iter().for_each(AbortHandle::abort);
         if let Some(mut upload) = self.upload.take() {
             self.client.handle.spawn(async move { upload.abort().await });
         }

@@ -112,7 +112,8 @@ impl Location {
             check_option(name, value)
                 .map_err(|expected| Error::new(format!("the option {name} must be {expected}")))?;
         }
-        let mut all = if credentials == Credentials::Platform { provider.environment()? } else { Vec::new() };
+        let mut all =
+            if credentials == Credentials::Platform { provider.environment(&options)? } else { Vec::new() };
         all.extend(options);
         if all.iter().any(|(name, value)| is_endpoint(name) && value.starts_with("http://")) {
             all.insert(0, ("allow_http".to_owned(), "true".to_owned()));
@@ -142,7 +143,7 @@ impl fmt::Debug for Location {
 
 impl Provider {
     /// The options in the environment. The library can read them too, but they would then be neither checked nor hidden in errors.
-    fn environment(&self) -> Result<Vec<(String, String)>, Error> {
+    fn environment(&self, given: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Error> {
         let mut options = Vec::new();
         for (variable, value) in std::env::vars_os() {
             let (Some(variable), Some(value)) = (variable.to_str(), value.to_str()) else { continue };
@@ -151,6 +152,7 @@ impl Provider {
             if self.variables.iter().any(|it| variable.starts_with(it))
                 && (self.has_option)(&name)
                 && !value.is_empty()
+                && !is_superseded(&name, given)
             {
                 check_option(&name, value)
                     .map_err(|expected| Error::new(format!("the variable {variable} must be {expected}")))?;
@@ -158,6 +160,17 @@ impl Provider {
             }
         }
         Ok(options)
+    }
+}
+
+/// Whether a variable would defeat an option that has another name.
+fn is_superseded(variable: &str, given: &BTreeMap<String, String>) -> bool {
+    use AmazonS3ConfigKey::{AccessKeyId, Endpoint, S3Endpoint, Token};
+    let has = |key| given.keys().any(|name| name.parse().ok() == Some(key));
+    match variable.parse() {
+        Ok(S3Endpoint) => has(Endpoint),
+        Ok(Token) => has(AccessKeyId),
+        _ => false,
     }
 }
 
@@ -181,6 +194,8 @@ fn check_option(name: &str, value: &str) -> Result<(), &'static str> {
     };
     let expected = if is_endpoint(name) && !is_url() {
         "a URL that begins with https:// or http://"
+    } else if name.ends_with("proxy_url") && reqwest::Proxy::all(value).is_err() {
+        "a URL such as http://proxy:3128"
     } else if (name.ends_with("region") || name.ends_with("account_name")) && !is_name(value) {
         "a name without spaces or quotes"
     } else if !FREE_TEXT.iter().any(|word| name.contains(word))
@@ -263,6 +278,12 @@ mod tests {
             ),
             ("s3://acme", "secrte=hunter2", "no option secrte"),
             ("s3://acme", "endpoint=minio:9000", "begins with https://"),
+            ("s3://acme", "proxy_url=http://a:hunter2@proxy:x", "option proxy_url must be"),
+            (
+                "s3://acme",
+                "access_key_id=kk,secret_access_key=hunter2,timeout=soon",
+                "option timeout must be",
+            ),
             ("s3://acme", "region=\"eu\"", "without spaces or quotes"),
             ("s3://acme", "access_key_id=hunter2\nx", "line breaks"),
         ] {

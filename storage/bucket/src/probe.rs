@@ -8,9 +8,11 @@ use futures_util::TryStreamExt;
 use crate::{Bucket, Client, Error};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// Just above nginx's default limit. A whole part would fail the probe on a slow link that works.
+const PART_BYTES: usize = (1 << 20) + 1;
 
 impl Client {
-    /// Write, read, list and delete one small object. This blocks.
+    /// Write, read, list and delete one object. This blocks.
     ///
     /// # Errors
     /// The first step that fails.
@@ -26,8 +28,13 @@ impl Client {
     }
 
     async fn probe_object(&self, key: &str) -> Result<(), Error> {
-        let content = Bytes::from_static(b"second");
-        expect("write conditionally", self.create(key, content.clone()).await.map(|is_created| !is_created))?;
+        let content = Bytes::from_iter((0..=u8::MAX).cycle().take(PART_BYTES));
+        let ignored = Error::new("the server has replaced an object, although If-None-Match forbids that");
+        let second = self.create(key, content.slice(..8)).await;
+        expect(
+            "write conditionally",
+            second.and_then(|is_created| if is_created { Err(ignored) } else { Ok(true) }),
+        )?;
         let in_parts = async {
             let mut upload = self.upload(key).await?;
             upload.part(vec![content.clone()]).await?;

@@ -6,6 +6,9 @@ use regex_lite::Regex;
 
 use crate::Error;
 
+/// Stands for a secret.
+pub(crate) const HIDDEN: &str = "[hidden]";
+
 /// The server chooses a part of the text.
 const ERROR_BYTES_MAX: usize = 450;
 
@@ -25,12 +28,18 @@ static REPLACEMENTS: LazyLock<[(Regex, &str); 5]> = LazyLock::new(|| {
     .map(|(pattern, replacement)| (Regex::new(pattern).expect("the pattern is valid"), replacement))
 });
 
-/// What the TLS library's terms mean for an operator.
-const ADVICE: [(&str, &str); 4] = [
+/// What the libraries' terms mean for an operator. The first that any of an error's causes has applies.
+const ADVICE: [(&str, &str); 7] = [
     ("UnknownIssuer", "if the server is yours, add its CA to the system's, or to the file $SSL_CERT_FILE"),
     ("CaUsedAsEndEntity", "the server needs a certificate that is not marked as a CA"),
-    ("No CA certificates", "install the package ca-certificates, or name a file in $SSL_CERT_FILE"),
+    (
+        "No CA certificates",
+        "install the package ca-certificates, or check that $SSL_CERT_FILE names a PEM file",
+    ),
     ("InvalidContentType", "the server does not use TLS on this port"),
+    ("tunnel error", "check the proxy in the option proxy_url or in $HTTPS_PROXY"),
+    ("413 Payload Too Large", "the server, and any proxy in front of it, must accept requests of 8 MiB"),
+    (" Redirect", "set the options region and endpoint to those of the bucket"),
 ];
 
 /// The secret values among the options.
@@ -49,15 +58,16 @@ impl Secrets {
 
     pub(crate) fn redact(&self, error: &(dyn std::error::Error + 'static)) -> Error {
         let mut text = error.to_string();
-        let root = std::iter::successors(error.source(), |it| it.source()).last().map(ToString::to_string);
-        if let Some(root) = root.filter(|root| !text.contains(root)) {
+        let causes =
+            Vec::from_iter(std::iter::successors(Some(error), |it| it.source()).map(ToString::to_string));
+        if let Some(root) = causes.last().filter(|root| !text.contains(*root)) {
             text = format!("{text}: {root}");
         }
-        text = self.0.iter().fold(text, |text, secret| text.replace(secret, "[hidden]"));
+        text = self.0.iter().fold(text, |text, secret| text.replace(secret, HIDDEN));
         for (pattern, replacement) in &*REPLACEMENTS {
             text = pattern.replace_all(&text, *replacement).into_owned();
         }
-        if let Some((_, advice)) = ADVICE.iter().find(|(term, _)| text.contains(term)) {
+        if let Some((_, advice)) = ADVICE.iter().find(|(term, _)| causes.iter().any(|it| it.contains(term))) {
             text = format!("{text}; {advice}");
         }
         // The cause is at the end.

@@ -5,6 +5,7 @@ import json
 from .broker import Broker
 from .buckets import SECRET
 from .cloud_mocks import Mock, identity_services
+from .network import OWN_IP
 from .report import check
 
 WORKS = "can be written"
@@ -82,8 +83,33 @@ def amazon_credentials(doctor, s3):
         # An option overrides the variable, and static credentials ignore the variables.
         doctor.expect(WORKS, s3.settings("d") | PLATFORM, AWS_ACCESS_KEY_ID="reader")
         doctor.expect("no credentials", s3.settings("d", access_key_id=""), AWS_ACCESS_KEY_ID="writer", AWS_METADATA_ENDPOINT=plain.url)
-    with Mock(lambda request: (400, {}, f"the token {request.headers['x-amz-security-token']} has expired")) as talkative:
-        doctor.expect("token [hidden] has expired", s3.settings("d", endpoint=talkative.url) | PLATFORM, AWS_SESSION_TOKEN="session")
+        doctor.expect(WORKS, s3.settings("d") | PLATFORM, AWS_ENDPOINT_URL_S3=plain.url, AWS_SESSION_TOKEN="stray")
+    with Mock(identity_services(PROOF, SECRET, f"{SECRET}-session")) as instance, Mock(repeat_token) as talkative:
+        keyless = s3.settings("d", endpoint=talkative.url, access_key_id="", secret_access_key="") | PLATFORM
+        doctor.expect("the token [hidden] has expired", keyless, AWS_METADATA_ENDPOINT=instance.url)
+
+
+def repeat_token(request):
+    return 400, {}, f"the token {request.headers['x-amz-security-token']} has expired"
+
+
+def proxies(doctor, s3, https):
+    def limited(request):
+        return (413, {}, "<html>Too large</html>") if len(request.body) > 1 << 20 else request.forward(s3.endpoint)
+
+    def unconditional(request):
+        return (200, {"ETag": "1"}, "") if "If-None-Match" in request.headers else request.forward(s3.endpoint)
+
+    doctor.expect("check the proxy", https.settings("d", proxy_url="http://127.0.0.1:1"))
+    doctor.expect("check the proxy", https.settings("d"), HTTPS_PROXY="http://127.0.0.1:1")
+    doctor.expect(WORKS, https.settings("d"), HTTPS_PROXY="http://127.0.0.1:1", NO_PROXY=OWN_IP)
+    for respond, expected in [
+        (limited, "must accept requests of 8 MiB"),
+        (unconditional, "If-None-Match"),
+        (lambda _: (307, {"Location": s3.endpoint}, ""), "set the options region and endpoint"),
+    ]:
+        with Mock(respond) as proxy:
+            doctor.expect(expected, s3.settings("d", endpoint=proxy.url))
 
 
 def google_credentials(doctor, google):

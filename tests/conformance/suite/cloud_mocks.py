@@ -160,8 +160,11 @@ def azure_token():
     return ".".join([*(encoded(json.dumps(it).encode()) for it in ({"alg": "RS256"}, claims)), encoded(b"unchecked")])
 
 
-def identity_services(proof, secret):
-    """The services from which each cloud's workloads get credentials. They require `proof`, and give out `secret`."""
+def identity_services(proof, secret, session=""):
+    """The services from which each cloud's workloads get credentials. They require `proof`, and give out `secret`.
+
+    SeaweedFS accepts only an empty `session` token.
+    """
     def respond(request):
         path, headers, now = request.path, request.headers, int(time.time())
         expiry = datetime.datetime.fromtimestamp(now + 3600, datetime.UTC).isoformat()
@@ -169,11 +172,11 @@ def identity_services(proof, secret):
         if path == "/latest/api/token":
             return 200, {}, proof
         if path.startswith("/latest/meta-data/") and headers["X-aws-ec2-metadata-token"] == proof:
-            return 200, {}, "role" if path.endswith("/") else {**keys, "Token": ""}
+            return 200, {}, "role" if path.endswith("/") else {**keys, "Token": session}
         if path == "/pod" and headers["Authorization"] == proof:
-            return 200, {}, {**keys, "Token": ""}
+            return 200, {}, {**keys, "Token": session}
         if request.query.get("WebIdentityToken") == proof:
-            fields = "".join(f"<{name}>{value}</{name}>" for name, value in {**keys, "SessionToken": ""}.items())
+            fields = "".join(f"<{name}>{value}</{name}>" for name, value in {**keys, "SessionToken": session}.items())
             return 200, {}, f"<R><AssumeRoleWithWebIdentityResult><Credentials>{fields}</Credentials></AssumeRoleWithWebIdentityResult></R>"
         if path.startswith("/computeMetadata/") and headers["Metadata-Flavor"] == "Google":
             return 200, {}, {"access_token": secret, "expires_in": 3600}

@@ -1,28 +1,31 @@
-//! The HTTP client that `object_store` uses. It wraps the library's own, which falls short in three ways:
+//! The HTTP client that `object_store` uses. It wraps the library's own, which falls short in these ways:
 //!
 //! - Its timeout covers a whole request. On a link that is too slow for all the parts in flight, no upload would ever finish.
 //! - It reads a response of any length into memory.
-//! - It panics on some wrong responses to a batch, which would end the broker.
+//! - It takes a web page for a success, and panics on some wrong responses to a batch.
+//! - Its errors repeat whatever the server has sent.
 
-mod batch;
+mod document;
 #[cfg(test)]
 mod tests;
+mod upload;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
 use futures_util::stream;
 use http_body_util::{BodyExt, StreamBody};
-use hyper::header::RANGE;
+use hyper::header::{HeaderValue, RANGE};
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpResponseBody, HttpService, ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService, ReqwestConnector,
 };
-use object_store::{ClientConfigKey, ClientOptions, PutPayload};
-use tokio::sync::oneshot;
+use object_store::{ClientConfigKey, ClientOptions};
 
-use self::batch::Batch;
+use self::document::Batch;
+use self::upload::LearnedTimeout;
+use crate::redact::HIDDEN;
 
 /// The longest documents are Azure's listings, with 5,000 objects of up to 2 KiB.
 const DOCUMENT_BYTES_MAX: usize = 16 << 20;
@@ -51,7 +54,7 @@ impl HttpConnector for Connector {
             }
             outcome => outcome,
         };
-        Ok(HttpClient::new(Service { client: client?, silence_max }))
+        Ok(HttpClient::new(Service { client: client?, silence_max, after_upload: LearnedTimeout::default() }))
     }
 }
 
@@ -60,69 +63,68 @@ struct Service {
     client: HttpClient,
     /// The longest wait for the next bytes of a response.
     silence_max: Duration,
+    after_upload: LearnedTimeout,
 }
 
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let (limit, batch) = (range_length(&request).unwrap_or(DOCUMENT_BYTES_MAX), Batch::of(&request));
+        let (range_length, batch, tokens) =
+            (range_length(&request), Batch::of(&request), Tokens::of(&request));
         let (head, body) = self.send(request).await?.into_parts();
         let bounded = |limit| bounded(body, limit, self.silence_max);
-        let body = match batch {
-            _ if !head.status.is_success() => error_page(bounded(usize::MAX)).await.into(),
-            Some(batch) => batch.check(bounded(limit).bytes().await?).map_err(invalid)?.into(),
-            None => bounded(limit),
+        let body = match range_length {
+            _ if !head.status.is_success() => tokens.hide(error_page(bounded(usize::MAX)).await).into(),
+            Some(length) => bounded(length),
+            None => {
+                let document = bounded(DOCUMENT_BYTES_MAX).bytes().await?;
+                document::check(&document, batch).map_err(|cause| invalid(tokens.hide(cause)))?;
+                document.into()
+            }
         };
         Ok(HttpResponse::from_parts(head, body))
     }
 }
 
 impl Service {
-    /// The timeout begins when the socket has taken the whole body. Until then, the kernel ends a connection that makes no progress
-    /// for 30 s, because reqwest sets `TCP_USER_TIMEOUT`.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let ((head, body), (alive, dropped)) = (request.into_parts(), oneshot::channel());
-        let request = HttpRequest::from_parts(head, watched(body, alive).await?);
-        match select(Box::pin(self.client.execute(request)), dropped).await {
+        if !upload::is_large(request.body()) {
+            return within(self.silence_max, self.client.execute(request)).await?;
+        }
+        let (head, body) = request.into_parts();
+        let (body, sent) = upload::watch(body).await?;
+        match select(Box::pin(self.client.execute(HttpRequest::from_parts(head, body))), sent).await {
             Either::Left((response, _)) => response,
-            Either::Right((_, response)) => within(self.silence_max, response).await?,
+            Either::Right((_, response)) => {
+                let (began, timeout) = (Instant::now(), self.after_upload.get().max(self.silence_max));
+                let response = within(timeout, response).await;
+                self.after_upload.note(began.elapsed());
+                response?
+            }
         }
     }
 }
 
-/// The same body, which drops `alive` when the connection has no more use for it.
-async fn watched(
-    mut body: HttpRequestBody,
-    alive: oneshot::Sender<()>,
-) -> Result<HttpRequestBody, HttpError> {
-    struct Last {
-        bytes: Bytes,
-        _alive: oneshot::Sender<()>,
+/// The credentials that a request carries, which an error may repeat. Those from an identity service are not among the options.
+struct Tokens([Option<HeaderValue>; 2]);
+
+impl Tokens {
+    fn of(request: &HttpRequest) -> Self {
+        Self(["authorization", "x-amz-security-token"].map(|name| request.headers().get(name).cloned()))
     }
 
-    impl AsRef<[u8]> for Last {
-        fn as_ref(&self) -> &[u8] {
-            &self.bytes
-        }
+    fn hide(&self, text: String) -> String {
+        // The last word, because a scheme such as `Bearer` may precede it.
+        let tokens = self.0.iter().flatten().filter_map(|it| it.to_str().ok()?.split_whitespace().last());
+        tokens.fold(text, |text, token| text.replace(token, HIDDEN))
     }
-
-    // This is a short document, which may rely on its length being derived from the body.
-    if body.as_bytes().is_some() {
-        return Ok(body);
-    }
-    let mut pieces = Vec::new();
-    while let Some(frame) = body.frame().await {
-        pieces.extend(frame?.into_data());
-    }
-    let last = pieces.pop().map(|bytes| Bytes::from_owner(Last { bytes, _alive: alive }));
-    Ok(PutPayload::from_iter(pieces.into_iter().chain(last)).into())
 }
 
 async fn within<T>(time: Duration, arrival: impl Future<Output = T>) -> Result<T, HttpError> {
     tokio::time::timeout(time, arrival).await.map_err(|_| {
         HttpError::new_boxed(
             HttpErrorKind::Timeout,
-            format!("timed out: the server sent nothing for {time:?}").into(),
+            format!("timed out: the server sent nothing for {time:.0?}").into(),
         )
     })
 }

@@ -26,9 +26,13 @@ impl Exchange {
         Ok(Self { stream, body_bytes })
     }
 
+    fn read_body(&mut self) -> io::Result<u64> {
+        io::copy(&mut (&mut self.stream).take(std::mem::take(&mut self.body_bytes)), &mut io::sink())
+    }
+
     /// Read the body, and begin the response.
     fn respond(mut self, status_and_headers: &str, body: &str) -> io::Result<TcpStream> {
-        io::copy(&mut (&mut self.stream).take(self.body_bytes), &mut io::sink())?;
+        self.read_body()?;
         let mut stream = self.stream.into_inner();
         write!(stream, "HTTP/1.1 {status_and_headers}\r\nconnection: close\r\n\r\n{body}")?;
         Ok(stream)
@@ -146,4 +150,35 @@ fn a_silent_server_times_out() {
         )
     });
     assert_fails(client.block_on(client.get("a", 0..2)), "sent nothing for 100ms");
+}
+
+#[test]
+fn an_upload_that_a_proxy_holds_gets_more_time() {
+    let client = bucket("s3", "500ms", |mut it| {
+        it.read_body()?;
+        thread::sleep(Duration::from_secs(1));
+        it.respond("200 OK\r\netag: 1", "")
+    });
+    client.block_on(client.put("a", vec![vec![0; 1 << 20].into()])).unwrap();
+}
+
+#[test]
+fn an_abandoned_upload_cancels_its_parts() {
+    let client = bucket("s3", "30s", |mut it| match it.body_bytes {
+        0 => it.respond("200 OK", "<R><UploadId>1</UploadId></R>").map(drop),
+        _ => io::copy(&mut it.stream, &mut io::sink()).map(drop),
+    });
+    let mut upload = client.block_on(client.upload("a")).unwrap();
+    let part = upload.part(vec!["x".into()]);
+    drop(upload);
+    assert_fails(client.block_on(part), "cancelled");
+}
+
+#[test]
+fn a_web_page_is_no_success() {
+    let client = bucket("s3", "30s", |it| {
+        it.respond("200 OK\r\netag: 1", "\n<!DOCTYPE html><html><p>Log in</p></html>")
+    });
+    assert_fails(client.block_on(client.list("a").try_concat()), "a web page");
+    assert_fails(client.block_on(client.put("a", vec!["x".into()])), "a web page");
 }
