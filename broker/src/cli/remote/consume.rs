@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use clap::Args;
-use client::brokers::{Brokers, Position};
+use client::brokers::{Brokers, LATEST, Position};
 use client::consumer::{Consumer, Cursor};
 use client::groups::{self, Offsets};
 use model::Record;
@@ -108,7 +108,16 @@ impl ConsumeArgs {
                 std::thread::sleep(POLL_INTERVAL);
             }
         }
-        Ok(())
+        if left > 0 { self.check_ends(brokers, &cursors) } else { Ok(()) }
+    }
+
+    /// To a fetch, a damaged log appears to end at the damage. A query for its end fails instead.
+    fn check_ends(&self, brokers: &mut Brokers<'_>, cursors: &[Cursor]) -> anyhow::Result<()> {
+        cursors.iter().try_for_each(|Cursor { partition, next, .. }| {
+            brokers.offset_at(&self.topic, *partition, LATEST).map(drop).with_context(|| {
+                format!("{}-{partition} may have more records from offset {next} on; run `millrace cluster` for the cause", self.topic)
+            })
+        })
     }
 
     /// Where each partition is read from.
