@@ -6,14 +6,13 @@ import http.server
 import json
 import socketserver
 import ssl
-import subprocess
 import sys
 import threading
 import time
 import urllib.parse
 
 from .certificates import CA, Workshop
-from .issuer import encoded
+from .issuer import encoded, signature_of
 from .network import OWN_IP
 from .secured import run
 
@@ -120,8 +119,7 @@ class GoogleFront:
         token = request.headers.get("Authorization", "").removeprefix("Bearer ")
         signed, _, signature = token.rpartition(".")
         # These signatures are deterministic.
-        expected = subprocess.run(["openssl", "dgst", "-sha256", "-sign", self.key], input=signed.encode(), capture_output=True, check=True)
-        return token == self.token or signature == encoded(expected.stdout)
+        return token == self.token or signature == signature_of(signed, self.key)
 
     def respond(self, request):
         query = request.query

@@ -13,6 +13,11 @@ def encoded(data):
     return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
 
+def signature_of(signed, key):
+    """The last part of a token whose algorithm is RS256."""
+    return encoded(subprocess.run(["openssl", "dgst", "-sha256", "-sign", key], input=signed.encode(), capture_output=True, check=True).stdout)
+
+
 class Issuer(http.server.ThreadingHTTPServer):
     def __init__(self, home):
         super().__init__(("127.0.0.1", 0), Handler)
@@ -32,8 +37,7 @@ class Issuer(http.server.ThreadingHTTPServer):
         now = int(time.time())
         claims = {"sub": "ann", "iss": self.url, "aud": "kafka", "iat": now, "exp": now + 600, **other}
         signed = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": str(self.key_id)}, claims))
-        signature = subprocess.run(["openssl", "dgst", "-sha256", "-sign", self.key], input=signed.encode(), capture_output=True, check=True).stdout
-        return f"{signed}.{encoded(signature)}"
+        return f"{signed}.{signature_of(signed, self.key)}"
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
