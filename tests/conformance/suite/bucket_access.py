@@ -81,9 +81,9 @@ def amazon_credentials(doctor, s3):
         expect("InvalidIdentityToken", **pod, AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE=wrong)
         expect("AWS_ENDPOINT_URL must be", AWS_ENDPOINT_URL="minio:9000")
         # An option overrides the variable, and static credentials ignore the variables.
-        doctor.expect(WORKS, s3.settings("d") | PLATFORM, AWS_ACCESS_KEY_ID="reader")
+        doctor.expect(WORKS, s3.settings("d") | PLATFORM, AWS_ACCESS_KEY_ID="reader", AWS_METADATA_ENDPOINT=plain.url)
         doctor.expect("no credentials", s3.settings("d", access_key_id=""), AWS_ACCESS_KEY_ID="writer", AWS_METADATA_ENDPOINT=plain.url)
-        doctor.expect(WORKS, s3.settings("d") | PLATFORM, AWS_ENDPOINT_URL_S3=plain.url, AWS_SESSION_TOKEN="stray")
+        doctor.expect(WORKS, s3.settings("d") | PLATFORM, AWS_ENDPOINT_URL_S3=plain.url, AWS_SESSION_TOKEN="stray", AWS_METADATA_ENDPOINT=plain.url)
     with Mock(identity_services(PROOF, SECRET, f"{SECRET}-session")) as instance, Mock(repeat_token) as talkative:
         keyless = s3.settings("d", endpoint=talkative.url, access_key_id="", secret_access_key="") | PLATFORM
         doctor.expect("the token [hidden] has expired", keyless, AWS_METADATA_ENDPOINT=instance.url)
