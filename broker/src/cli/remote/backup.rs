@@ -6,7 +6,6 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use anyhow::{Context, bail, ensure};
 use bucket::{Credentials, Location};
 use clap::{Args, Subcommand};
-use client::Client;
 use model::ErrorCode;
 use serde_json::{Value, json};
 use tiering::backup::{Choice, Summary, list_points};
@@ -23,9 +22,8 @@ const POLL: Duration = Duration::from_millis(50);
 /// The time between two lines of progress.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// `now` gives up after so many failed attempts, or when no controller has responded for so long.
+/// `now` gives up after so many failed attempts.
 const FAILURES_MAX: u32 = 6;
-const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 const COLUMNS: &[&str] = &["point", "time", "state", "partitions", "missing", SIZE];
 
@@ -108,7 +106,9 @@ impl BackupArgs {
         let (mut shown_at, mut next) = (Instant::now(), Request::Poll);
         loop {
             std::thread::sleep(POLL);
-            let Progress { newest, is_busy, failures, cause, .. } = self.poll(&mut client, next)?;
+            let progress = self.remote.poll(&mut client, |client| client::backup::request(client, &next));
+            let Progress { newest, is_busy, failures, cause, .. } =
+                explain(progress).context("the outcome is unknown, so see `millrace backup list`")?;
             let cause = cause.unwrap_or_else(|| "uploading".to_owned());
             if let Some(point) = newest.filter(|it| it.number > first.number) {
                 self.remote
@@ -125,22 +125,6 @@ impl BackupArgs {
                 note(cause);
             }
             next = if is_busy { Request::Poll } else { Request::Begin { afresh: false } };
-        }
-    }
-
-    /// Retries while a broker restarts or the controller changes.
-    fn poll(&self, client: &mut Client, request: Request) -> anyhow::Result<Progress> {
-        let began = Instant::now();
-        loop {
-            match client::backup::request(client, &request) {
-                Err(error) if began.elapsed() < SILENCE_MAX && !error.is(ErrorCode::PolicyViolation) => {
-                    std::thread::sleep(10 * POLL);
-                    self.remote.connect().into_iter().for_each(|again| *client = again);
-                }
-                outcome => {
-                    return explain(outcome).context("the outcome is unknown, so see `millrace backup list`");
-                }
-            }
         }
     }
 

@@ -12,6 +12,7 @@ pub(super) mod group;
 pub(super) mod import;
 mod lines;
 pub(super) mod link;
+mod poll;
 mod produce;
 pub(super) mod queue;
 pub(super) mod quota;

@@ -13,7 +13,7 @@ use crate::cli::remote::{Remote, print_json};
 use crate::logging::{self, Escaped};
 
 const POLL: Duration = Duration::from_millis(500);
-const RETRIES: usize = 20;
+const NO_BALANCER: &str = "this cluster has no balancer: it needs a newer Millrace on all nodes";
 /// The moves that `millrace cluster` lists.
 const PREVIEWED: usize = 5;
 /// `millrace cluster` mentions an imbalance of this size even before there is a plan.
@@ -101,23 +101,7 @@ pub(super) fn advice(client: &mut Client) -> Vec<String> {
 }
 
 fn status(client: &mut Client) -> anyhow::Result<Status> {
-    client.balancer_status()?.context("this cluster has no balancer: it needs a newer Millrace on all nodes")
-}
-
-/// The status, from another broker if this one has stopped or the controller is changing.
-fn status_with_retries(remote: &Remote, client: &mut Client) -> anyhow::Result<Status> {
-    let mut result = status(client);
-    for _ in 0..RETRIES {
-        if result.is_ok() {
-            break;
-        }
-        std::thread::sleep(POLL);
-        result = remote.connect().map_err(anyhow::Error::from).and_then(|connected| {
-            *client = connected;
-            status(client)
-        });
-    }
-    result.context("the plan has started, but its progress cannot be read")
+    client.balancer_status()?.context(NO_BALANCER)
 }
 
 fn apply(remote: &Remote, client: &mut Client, plan: Option<&String>, waits: bool) -> anyhow::Result<Status> {
@@ -129,7 +113,10 @@ fn apply(remote: &Remote, client: &mut Client, plan: Option<&String>, waits: boo
     }
     let mut last_summary = String::new();
     loop {
-        let status = status_with_retries(remote, client)?;
+        let status = remote
+            .poll(client, Client::balancer_status)
+            .context("the plan has started, but its progress cannot be read")?
+            .context(NO_BALANCER)?;
         if !waits || status.state != State::Moving {
             let completed = status.completed_moves.saturating_sub(before.completed_moves);
             let is_current = plan.is_none() || plan == before.plan_id.as_ref();

@@ -2,13 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{bail, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use client::Client;
 use client::cluster::{self, Seen, moving, plan_decommission_with_leader_racks, set_draining};
 
 use super::moves::{How, carry_out};
 use super::tables::{brokers, warn_of_leaderless};
+use crate::cli::remote::Remote;
 use crate::cli::remote::table::Table;
 
 /// The arguments of `drain` and `undrain`.
@@ -32,12 +33,19 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 const DRAIN_POLL: Duration = Duration::from_millis(250);
 
 /// Mark a broker as draining, and wait until other brokers lead every partition that they can.
-pub(super) fn drain(client: &mut Client, seen: &Seen, args: &BrokerArgs) -> anyhow::Result<Table> {
+pub(super) fn drain(
+    remote: &Remote,
+    client: &mut Client,
+    seen: &Seen,
+    args: &BrokerArgs,
+) -> anyhow::Result<Table> {
     let id = seen.broker(args.broker)?.broker_id;
     set_draining(client, id, true)?;
     let began = Instant::now();
     loop {
-        let seen = Seen::ask(client)?;
+        let seen = remote
+            .poll(client, Seen::ask)
+            .with_context(|| format!("broker {id} is draining, but its progress cannot be read"))?;
         let (movable, staying): (Vec<_>, Vec<_>) = seen
             .all_partitions()
             .filter(|(_, partition)| partition.leader_id == id)
@@ -70,6 +78,7 @@ pub(super) fn undrain(client: &mut Client, seen: &Seen, args: &BrokerArgs) -> an
 
 /// Move all replicas off a broker, and unregister it if it is stopped.
 pub(super) fn decommission(
+    remote: &Remote,
     client: &mut Client,
     seen: &Seen,
     args: &DecommissionArgs,
@@ -84,7 +93,7 @@ pub(super) fn decommission(
     }
     if how.dry_run {
         warn_of_leaderless(seen, &before);
-        return carry_out(client, &before, after, how);
+        return carry_out(remote, client, &before, after, how);
     }
     if let Err(error) = set_draining(client, id, true) {
         note!("warning: {error:#}; it may still get new partitions");
@@ -92,7 +101,7 @@ pub(super) fn decommission(
     // Topics may have been created before the mark took effect.
     let (seen, moves) = (Seen::ask(client)?, moving(client)?);
     let (before, after) = plan_decommission_with_leader_racks(client, &seen, moves, id)?;
-    let moved = carry_out(client, &before, after, how)?;
+    let moved = carry_out(remote, client, &before, after, how)?;
     let mut stuck = seen.leaderless();
     stuck.retain(|key| before.get(key).is_some_and(|replicas| replicas.contains(&id)));
     if let Some((topic, index)) = stuck.first() {

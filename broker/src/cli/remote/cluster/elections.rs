@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::moves::Which;
 use super::progress::wait_for_moves;
+use crate::cli::remote::Remote;
 use crate::cli::remote::table::Table;
 
 /// The arguments of `elect`.
@@ -61,7 +62,12 @@ pub(super) fn elect(client: &mut Client, seen: &Seen, args: &ElectArgs) -> anyho
 }
 
 /// Restart a lost partition: on its own broker if that has a new disk, and else on other brokers.
-pub(super) fn reset(client: &mut Client, seen: &Seen, args: &ResetArgs) -> anyhow::Result<Table> {
+pub(super) fn reset(
+    remote: &Remote,
+    client: &mut Client,
+    seen: &Seen,
+    args: &ResetArgs,
+) -> anyhow::Result<Table> {
     let ResetArgs { topic, partition: index, accept_data_loss } = args;
     let (key, before) = ((topic.clone(), *index), seen.assignment(Some(topic), Some(*index))?);
     ensure!(
@@ -98,7 +104,7 @@ pub(super) fn reset(client: &mut Client, seen: &Seen, args: &ResetArgs) -> anyho
             );
             std::thread::sleep(RESET_POLL);
         }
-        wait_for_moves(client, &target)?;
+        wait_for_moves(remote, client, &target)?;
     }
     let after = Seen::ask(client)?.assignment(Some(topic), Some(*index))?;
     let row = vec![json!(topic), json!(index), json!(before[&key]), json!(after[&key])];

@@ -33,7 +33,7 @@ pub(in crate::cli::remote) fn set_replication_factor(
     let client = &mut remote.connect()?;
     let after = planned(client, topic, factor)?;
     start_moves(client, &after)?;
-    wait_for_moves(client, &after)?;
+    wait_for_moves(remote, client, &after)?;
     // A preferred replica that cannot lead yet takes over at the controller's next leader rebalance.
     request_elections(client, after.into_keys(), false)?;
     Ok(())

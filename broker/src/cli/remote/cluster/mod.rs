@@ -111,7 +111,8 @@ pub struct PartitionsArgs {
 /// # Errors
 /// No broker responds, or the cluster refuses the change.
 pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
-    let mut client = args.remote.connect()?;
+    let remote = &args.remote;
+    let mut client = remote.connect()?;
     let question = args.question.as_ref().unwrap_or(&Question::Status);
     let seen = match question {
         // These need neither the partitions nor the Describe permission on the cluster.
@@ -121,21 +122,23 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         _ => Seen::ask(&mut client)?,
     };
     let (table, is_good) = match question {
-        Question::Status => return status::run(&args.remote, &mut client, &seen),
+        Question::Status => return status::run(remote, &mut client, &seen),
         Question::Brokers => (tables::brokers(&seen), true),
         Question::Quorum => (tables::quorum(&seen), true),
         Question::Partitions(which) => (tables::partitions(&seen, which), true),
-        Question::Reassign(args) => (moves::reassign(&mut client, &seen, args)?, true),
+        Question::Reassign(args) => (moves::reassign(remote, &mut client, &seen, args)?, true),
         Question::Decommission(BrokerCommand::Decommission(args)) => {
-            (drain::decommission(&mut client, &seen, args)?, true)
+            (drain::decommission(remote, &mut client, &seen, args)?, true)
         }
         Question::Elect(LeaderCommand::Elect(args)) => elections::elect(&mut client, &seen, args)?,
-        Question::Decommission(BrokerCommand::Drain(args)) => (drain::drain(&mut client, &seen, args)?, true),
+        Question::Decommission(BrokerCommand::Drain(args)) => {
+            (drain::drain(remote, &mut client, &seen, args)?, true)
+        }
         Question::Decommission(BrokerCommand::Undrain(args)) => {
             (drain::undrain(&mut client, &seen, args)?, true)
         }
         Question::Decommission(BrokerCommand::Balancer(which)) => {
-            return balancer::run(&args.remote, &mut client, which).map(|()| ExitCode::SUCCESS);
+            return balancer::run(remote, &mut client, which).map(|()| ExitCode::SUCCESS);
         }
         Question::Decommission(BrokerCommand::Throttle(args)) => {
             (moves::set_throttle(&mut client, &seen, args)?, true)
@@ -143,16 +146,16 @@ pub fn ask(args: &ClusterArgs) -> anyhow::Result<ExitCode> {
         Question::Decommission(BrokerCommand::Version(args)) => {
             (version::run(&mut client, &seen, args)?, true)
         }
-        Question::Decommission(BrokerCommand::Scrub(which)) => scrub::run(&args.remote, &seen, which)?,
-        Question::Decommission(BrokerCommand::Transactions) => transactions::list(&args.remote)?,
+        Question::Decommission(BrokerCommand::Scrub(which)) => scrub::run(remote, &seen, which)?,
+        Question::Decommission(BrokerCommand::Transactions) => transactions::list(remote)?,
         Question::Decommission(BrokerCommand::AbortTransaction(which)) => {
-            (transactions::abort(&args.remote, which)?, true)
+            (transactions::abort(remote, which)?, true)
         }
         Question::Elect(LeaderCommand::ResetPartition(args)) => {
-            (elections::reset(&mut client, &seen, args)?, true)
+            (elections::reset(remote, &mut client, &seen, args)?, true)
         }
     };
-    args.remote.print(&table)?;
+    remote.print(&table)?;
     if let (Question::Brokers | Question::Partitions(_), Some(cause)) = (question, seen.staleness()) {
         note!("warning: {cause}");
     }

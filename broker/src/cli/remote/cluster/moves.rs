@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::progress::wait_for_moves;
 use super::tables::warn_of_leaderless;
+use crate::cli::remote::Remote;
 use crate::cli::remote::table::Table;
 use crate::config::parse_byte_count;
 
@@ -74,7 +75,12 @@ pub struct ThrottleArgs {
 }
 
 /// Move partitions, or list those that move.
-pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) -> anyhow::Result<Table> {
+pub(super) fn reassign(
+    remote: &Remote,
+    client: &mut Client,
+    seen: &Seen,
+    args: &ReassignArgs,
+) -> anyhow::Result<Table> {
     let (moving, before) = (moving(client)?, args.which.of(seen)?);
     let moving = moving.into_iter().filter(|(key, _)| before.contains_key(key));
     let after = match &args.replicas {
@@ -112,27 +118,42 @@ pub(super) fn reassign(client: &mut Client, seen: &Seen, args: &ReassignArgs) ->
             return Ok(Table::list(&["topic", "partition", "replicas", "adding", "removing"], rows));
         }
     };
-    carry_out(client, &before, after, &args.how)
+    carry_out(remote, client, &before, after, &args.how)
 }
 
 /// Move the partitions that differ in `after`, wait for them, and list them.
 pub(super) fn carry_out(
+    remote: &Remote,
     client: &mut Client,
     before: &Assignment,
     mut after: Assignment,
     how: &How,
 ) -> anyhow::Result<Table> {
     after.retain(|key, replicas| before[key] != *replicas);
-    if !how.dry_run {
-        let topics: BTreeSet<&str> = after.keys().map(|(topic, _)| &**topic).collect();
-        how.throttle.map(|rate| throttle(client, &topics, Some(rate))).transpose()?;
-        let moved =
-            start_moves(client, &after).map_err(Into::into).and_then(|()| wait_for_moves(client, &after));
-        how.throttle.map(|_| throttle(client, &topics, None)).transpose()?;
-        moved?;
+    match how.throttle {
+        _ if how.dry_run => {}
+        Some(rate) => move_throttled(remote, client, &after, rate)?,
+        None => {
+            start_moves(client, &after)?;
+            wait_for_moves(remote, client, &after)?;
+        }
     }
     let rows = after.iter().map(|(key, to)| vec![json!(key.0), json!(key.1), json!(before[key]), json!(to)]);
     Ok(Table::list(&["topic", "partition", "from", "to"], rows))
+}
+
+/// Moves that outlast the command keep their throttle.
+fn move_throttled(remote: &Remote, client: &mut Client, after: &Assignment, rate: u64) -> anyhow::Result<()> {
+    let topics: BTreeSet<&str> = after.keys().map(|(topic, _)| &**topic).collect();
+    let remove_throttle = |client: &mut Client| throttle(client, &topics, None);
+    throttle(client, &topics, Some(rate))?;
+    if let Err(error) = start_moves(client, after) {
+        remove_throttle(client)?;
+        return Err(error.into());
+    }
+    wait_for_moves(remote, client, after)
+        .and_then(|()| Ok(remote.poll(client, remove_throttle)?))
+        .inspect_err(|_| note!("the throttle stays until `millrace cluster throttle --off` removes it"))
 }
 
 /// Set or remove the limit on the traffic of moves.

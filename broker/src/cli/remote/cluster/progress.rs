@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use client::Client;
 use client::cluster::{Assignment, Key, ask_topics, moving};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+
+use crate::cli::remote::Remote;
 
 /// Time between two polls.
 const POLL: Duration = Duration::from_millis(500);
@@ -16,16 +18,23 @@ const LEADER_CHECK: Duration = Duration::from_secs(5);
 /// Checks in a row that must find no leader; a broker may only be restarting.
 const LEADERLESS_CHECKS_MAX: u32 = 6;
 
+const UNREADABLE: &str = "the moves continue, but their progress cannot be read";
+
 /// Wait until these partitions have finished moving.
 ///
 /// # Errors
-/// The broker fails, or all the remaining partitions stay without a leader and so cannot move.
-pub(super) fn wait_for_moves(client: &mut Client, targets: &Assignment) -> anyhow::Result<()> {
+/// The cluster stays unreachable or without an active controller, or all the remaining partitions stay without a leader and so cannot move.
+pub(super) fn wait_for_moves(
+    remote: &Remote,
+    client: &mut Client,
+    targets: &Assignment,
+) -> anyhow::Result<()> {
     let total = targets.len();
     let bar = (total > 0 && std::io::stderr().is_terminal()).then(|| new_bar(total));
     let (mut shown, mut checked_at, mut leaderless_checks) = (0, Instant::now(), 0);
     loop {
-        let left: Vec<Key> = moving(client)?.into_keys().filter(|key| targets.contains_key(key)).collect();
+        let moves = remote.poll(client, moving).context(UNREADABLE)?;
+        let left: Vec<Key> = moves.into_keys().filter(|key| targets.contains_key(key)).collect();
         let Some((topic, index)) = left.first() else { return Ok(()) };
         let has_advanced = std::mem::replace(&mut shown, left.len()) != left.len();
         if let Some(bar) = &bar {
@@ -40,7 +49,9 @@ pub(super) fn wait_for_moves(client: &mut Client, targets: &Assignment) -> anyho
             (checked_at, leaderless_checks) = (Instant::now(), 0);
         } else if checked_at.elapsed() >= LEADER_CHECK {
             checked_at = Instant::now();
-            leaderless_checks = if any_has_leader(client, &left)? { 0 } else { leaderless_checks + 1 };
+            let has_leader =
+                remote.poll(client, |client| any_has_leader(client, &left)).context(UNREADABLE)?;
+            leaderless_checks = if has_leader { 0 } else { leaderless_checks + 1 };
             ensure!(
                 leaderless_checks < LEADERLESS_CHECKS_MAX,
                 "{shown} partition(s) have no leader to copy from, including {topic}-{index}; their moves resume when they have one"
@@ -57,7 +68,7 @@ fn new_bar(total: usize) -> ProgressBar {
     ProgressBar::new(total as u64).with_style(style).with_finish(ProgressFinish::AndClear)
 }
 
-fn any_has_leader(client: &mut Client, partitions: &[Key]) -> anyhow::Result<bool> {
+fn any_has_leader(client: &mut Client, partitions: &[Key]) -> client::Result<bool> {
     let names = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     let mut leaders = BTreeMap::new();
     for topic in ask_topics(client, Some(&names))? {
