@@ -15,7 +15,8 @@ use crate::recovery::opening;
 use crate::segment::tail::to_u64;
 use crate::shard::StorageShard;
 use crate::upkeep::closing::{self, Closing};
-use crate::upkeep::{clean, maintenance, producer_expiry, removal, retention, space, unused_reads};
+use crate::upkeep::removal::{self, Removal};
+use crate::upkeep::{clean, maintenance, producer_expiry, retention, space, unused_reads};
 use crate::{Log, LogConfig, LogDir, LogManagerOptions, StorageError, StorageStats};
 
 /// How often a log that finds no descriptors is opened again before that is told, and the pause before each.
@@ -131,7 +132,12 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`].
     pub async fn delete_log(&self, tp: &TopicPartition) -> Result<(), StorageError> {
-        self.remove_log(tp, false).await
+        self.remove_log(tp, false, Removal::Replica).await
+    }
+
+    /// As [`LogManager::delete_log`], for a topic that was deleted.
+    pub(crate) async fn purge_log(&self, tp: &TopicPartition) -> Result<(), StorageError> {
+        self.remove_log(tp, false, Removal::Topic).await
     }
 
     /// Close a log if it is open, and rename its directory to `-stray`, where it stays until an operator removes it.
@@ -141,12 +147,17 @@ impl<E: Effects> LogManager<E> {
     pub async fn keep_aside(&self, tp: &TopicPartition) -> Result<(), StorageError> {
         // A release writes out what only the journal has. It fails for a damaged log, which takes no writes.
         if self.release_log(tp).await.is_err() && self.log(tp).is_some() {
-            return self.remove_log(tp, true).await;
+            return self.remove_log(tp, true, Removal::Replica).await;
         }
-        removal::rename_away(&self.shard, tp, "stray").await.map(drop)
+        removal::rename_away(&self.shard, tp, "stray", Removal::Replica).await.map(drop)
     }
 
-    async fn remove_log(&self, tp: &TopicPartition, keeps_files: bool) -> Result<(), StorageError> {
+    async fn remove_log(
+        &self,
+        tp: &TopicPartition,
+        keeps_files: bool,
+        removal: Removal,
+    ) -> Result<(), StorageError> {
         let Some(log) = self.log(tp) else { return Ok(()) };
         log.leave_shard();
         let _permit = log.maintenance.acquire(1).await;
@@ -157,8 +168,14 @@ impl<E: Effects> LogManager<E> {
         log.until_idle().await;
         self.shard.journal.release(&log);
         log.free_segments();
-        let renamed =
-            removal::rename_away(&self.shard, tp, if keeps_files { "stray" } else { "delete" }).await?;
+        let ending = if keeps_files { "stray" } else { "delete" };
+        let renamed = match removal::rename_away(&self.shard, tp, ending, removal).await {
+            Err(error) if removal == Removal::Topic && error.is_disk_full() => {
+                journal::end_log(&self.shard, &log, Offset::ZERO).await?;
+                removal::empty_and_rename(&self.shard, tp, error).await?
+            }
+            renamed => renamed?,
+        };
         if let Some(renamed) = renamed.filter(|_| !keeps_files) {
             let delay = Duration::from_millis(log.config().file_delete_delay_ms);
             self.shard.unlink_at(self.shard.effects.clock().now() + delay, renamed);
@@ -185,7 +202,20 @@ impl<E: Effects> LogManager<E> {
         topic_id: TopicId,
         is_known: impl Fn(TopicId) -> bool,
     ) -> Result<(), StorageError> {
-        removal::delete_unopened(&self.shard, tp, topic_id, is_known).await
+        removal::delete_unopened(&self.shard, tp, topic_id, Removal::Replica, is_known).await
+    }
+
+    /// As [`LogManager::delete_unopened`], for a topic that was deleted.
+    ///
+    /// # Errors
+    /// [`StorageError`]. If it is that of a full disk, the records are gone but the directory is not. Call this again later.
+    pub async fn purge_unopened(
+        &self,
+        tp: &TopicPartition,
+        topic_id: TopicId,
+        is_known: impl Fn(TopicId) -> bool,
+    ) -> Result<(), StorageError> {
+        removal::delete_unopened(&self.shard, tp, topic_id, Removal::Topic, is_known).await
     }
 
     /// Rename the directory of a partition that belongs to no topic known, if it is there, and keep it.
@@ -193,7 +223,7 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`].
     pub async fn set_aside(&self, tp: &TopicPartition) -> Result<(), StorageError> {
-        removal::set_aside(&self.shard, tp).await
+        removal::set_aside(&self.shard, tp, Removal::Replica).await
     }
 
     /// Fail the directory if it takes no writes any more.

@@ -176,6 +176,34 @@ impl<E: Effects> LogManagers<E> {
         outcome
     }
 
+    /// As [`LogManager::delete_log`], for a topic that was deleted.
+    ///
+    /// # Errors
+    /// As [`LogManager::purge_unopened`], which finishes the deletion.
+    pub async fn purge_log(&self, log: &Log<E>) -> Result<(), StorageError> {
+        match self.place_of(log) {
+            Some(place) => self.managers[place].purge_log(log.topic_partition()).await,
+            None => Ok(()),
+        }
+    }
+
+    /// As [`LogManager::purge_unopened`], in all directories.
+    ///
+    /// # Errors
+    /// The first [`StorageError`]; the other directories are still tried.
+    pub async fn purge_unopened(
+        &self,
+        tp: &TopicPartition,
+        topic_id: TopicId,
+        is_known: impl Fn(TopicId) -> bool,
+    ) -> Result<(), StorageError> {
+        let mut outcome = Ok(());
+        for manager in &self.managers {
+            outcome = outcome.and(manager.purge_unopened(tp, topic_id, &is_known).await);
+        }
+        outcome
+    }
+
     /// As [`LogManager::set_aside`].
     ///
     /// # Errors

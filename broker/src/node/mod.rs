@@ -37,3 +37,4 @@ pub mod start;
 pub mod stats_publisher;
 pub mod stop;
 mod supervisor;
+mod unknown_logs;

@@ -22,13 +22,13 @@ use crate::kafka::listening::listen;
 use crate::listeners::connections::close_idle;
 use crate::logging::Loggers;
 use crate::mesh::placement::Placement;
-use crate::metadata::{CLUSTER_METADATA, MetadataDelta, MetadataImage};
+use crate::metadata::{MetadataDelta, MetadataImage};
 use crate::node::cache_shares::{self, CACHED_APPENDS_MAX};
 use crate::node::join::{Origin, find_origin, forget_joining, warn_of_unused_settings};
 use crate::node::metadata_repair::{self, MetadataStart};
 use crate::node::presence::be_present;
 use crate::node::shard::{CallPorts, Shard, Shared};
-use crate::node::{dedicated_controller, registration, replica_places};
+use crate::node::{dedicated_controller, registration, replica_places, unknown_logs};
 use crate::shard::services::ShardServices;
 
 /// What every shard is started with.
@@ -161,7 +161,7 @@ async fn open_first<E: Effects>(
     }
     let image = controller.image();
     if controller.is_alone() {
-        warn_of_unknown(found.iter().flat_map(|(_, partitions)| partitions), &image);
+        Box::pin(unknown_logs::sort_out(effects, node_id, &logs, &found, &image)).await;
     }
     let dynamic =
         BrokerConfig::with_dynamic(config, &image.broker_configs(None), &image.broker_configs(Some(node_id)));
@@ -190,23 +190,6 @@ fn place_chosen(chosen: &PartitionShards, image: &MetadataImage, shards: usize) 
     Placement::with_chosen(shards, placed)
 }
 
-/// Names the directories that no topic accounts for: a deletion was cut off, or the metadata is not what it was. They
-/// stay, and a topic of their name stays offline.
-fn warn_of_unknown<'a>(found: impl Iterator<Item = &'a TopicPartition>, image: &MetadataImage) {
-    let is_unknown = |tp: &&TopicPartition| {
-        let topic = image.topic(&tp.topic);
-        &*tp.topic != CLUSTER_METADATA && topic.is_none_or(|topic| !topic.has_partition(tp.partition))
-    };
-    let unknown: Vec<String> = found.filter(is_unknown).map(TopicPartition::dir_name).collect();
-    if !unknown.is_empty() {
-        tracing::warn!(
-            count = unknown.len(),
-            first = first_of(&unknown),
-            "partitions on disk belong to no known topic"
-        );
-    }
-}
-
 /// Say how many logs a killed broker was writing to: each line of its own is for those who look for it (debug).
 fn tell_of_unfinished(partitions: impl Iterator<Item = TopicPartition>) {
     let unfinished: Vec<String> = partitions.map(|tp| tp.dir_name()).collect();
@@ -219,7 +202,7 @@ fn tell_of_unfinished(partitions: impl Iterator<Item = TopicPartition>) {
     }
 }
 
-fn first_of(partitions: &[String]) -> String {
+pub(super) fn first_of(partitions: &[String]) -> String {
     partitions[..partitions.len().min(NAMED_MAX)].join(", ")
 }
 

@@ -124,7 +124,7 @@ impl<E: Effects> Claim<E> {
         let released = manager.release_log(&name).await;
         if released.is_ok() && replicas.image().topic_by_id(key.topic).is_none() {
             // Before a new topic can take the name. The other shard tries again.
-            let _retried = manager.delete_unopened(&name, key.topic, |_| true).await;
+            let _retried = manager.purge_unopened(&name, key.topic, |_| true).await;
         }
         drop(name_lock);
         if let Err(error) = released {

@@ -238,11 +238,18 @@ impl<E: Effects> ReplicaManager<E> {
 
     /// Return whether the log is gone.
     async fn delete_log(self: &Rc<Self>, topic_id: TopicId, partition: PartitionId) -> bool {
+        let is_of_deleted_topic = self.image().topic_by_id(topic_id).is_none();
+        let is_retry = self.reopening.waits(topic_id, partition);
         let (name, deleted) = match self.forget(topic_id, partition) {
             Some(Hosted::Online(partition)) => {
                 self.close(&partition);
                 let _lock = self.logs.dirs().lock_name(&self.effects, &partition.name).await;
-                (partition.name.clone(), self.logs.delete_log(&partition.log).await)
+                let deleted = if is_of_deleted_topic {
+                    self.logs.purge_log(&partition.log).await
+                } else {
+                    self.logs.delete_log(&partition.log).await
+                };
+                (partition.name.clone(), deleted)
             }
             Some(Hosted::Offline(name, cause)) => {
                 // A stray had this topic's id when it was found. Another id there is that of a topic which this shard has yet to learn of.
@@ -250,14 +257,27 @@ impl<E: Effects> ReplicaManager<E> {
                 // A start goes through all that was decided once more: the topic may come later.
                 let is_known = |id| is_stray || self.may_lag() || self.image().topic_by_id(id).is_some();
                 let lock = self.logs.dirs().lock_name(&self.effects, &name).await;
-                let deleted = self.logs.delete_unopened(&name, topic_id, is_known).await;
+                let deleted = if is_of_deleted_topic {
+                    self.logs.purge_unopened(&name, topic_id, is_known).await
+                } else {
+                    self.logs.delete_unopened(&name, topic_id, is_known).await
+                };
                 drop(lock);
                 (name, deleted)
             }
             None => return true,
         };
-        deleted
-            .inspect_err(|error| tracing::error!(partition = %name, %error, "could not delete the log"))
-            .is_ok()
+        match &deleted {
+            Ok(()) => {}
+            Err(error) if is_of_deleted_topic && error.is_disk_full() => {
+                if !is_retry {
+                    tracing::info!(partition = %name, %error, "the directory of a deleted partition is removed once the disk has free space");
+                }
+                self.set_hosted(topic_id, partition, Some(Hosted::Offline(name, StorageError::Closed)));
+                self.open_again(topic_id, partition);
+            }
+            Err(error) => tracing::error!(partition = %name, %error, "could not delete the log"),
+        }
+        deleted.is_ok()
     }
 }

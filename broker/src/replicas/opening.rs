@@ -163,9 +163,9 @@ impl<E: Effects> ReplicaManager<E> {
         let _name = self.logs.dirs().lock_name(&self.effects, name).await;
         let open = || self.logs.open_log(name.clone(), topic_id, directory, self.log_config(config));
         match open().await {
-            Err(error @ StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {
-                tracing::warn!(partition = %name, %error, "setting aside the directory of a deleted topic with the same name");
-                self.logs.set_aside(name, directory).await?;
+            Err(StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {
+                self.logs.manager(directory)?.purge_unopened(name, found, |_| true).await?;
+                tracing::info!(partition = %name, "removed the directory of a deleted topic with the same name");
                 open().await
             }
             opened => opened,

@@ -1,5 +1,5 @@
 //! Partitions whose log could not be opened for a reason that passes: no room, no descriptors, no memory. Each is tried again
-//! until it opens, cannot be opened for another reason, or is deleted.
+//! until it opens, cannot be opened for another reason, or is deleted. A deletion that a full disk has interrupted is repeated in the same way.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -50,7 +50,7 @@ impl<E: Effects> ReplicaManager<E> {
             && image.was_removed(topic_id)
             && (self.owns)(topic_id, tp.partition)
             && !self.hosted.borrow().contains_key(&(topic_id, tp.partition))
-            && let Err(error) = manager.delete_unopened(tp, topic_id, |_| true).await
+            && let Err(error) = manager.purge_unopened(tp, topic_id, |_| true).await
         {
             tracing::warn!(partition = %tp, %error, "cannot delete the log of a deleted topic; retrying at the next start");
         }
@@ -61,8 +61,12 @@ impl<E: Effects> ReplicaManager<E> {
         let is_in_place = |topic_id| {
             self.image().topic_by_id(topic_id).is_some_and(|topic| !self.may_delete(topic, tp.partition))
         };
-        // Without a look at the disk for all that is where it should be.
-        if self.image().topic(&tp.topic).is_some_and(|topic| is_in_place(topic.id)) {
+        // Without a look at the disk for all that is where it should be. A deleted topic of the same name may have had more partitions.
+        if self
+            .image()
+            .topic(&tp.topic)
+            .is_some_and(|it| it.has_partition(tp.partition) && is_in_place(it.id))
+        {
             return None;
         }
         let topic_id = dir.topic_id(&self.effects, tp).await.ok().flatten()?;

@@ -5,11 +5,11 @@ use std::time::Duration;
 use model::NodeId;
 use net::protocol::create_topics::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use runtime::Clock;
-use runtime::sim::SimWorld;
+use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 
 use crate::harness::{Broker, Client, in_world};
 use crate::metadata::delete;
-use crate::records::produce;
+use crate::records::{create_topic, produce};
 
 const NAMES: [&str; 3] = ["one", "two", "three"];
 const PARTITIONS: i32 = 8;
@@ -98,6 +98,32 @@ fn a_topic_that_was_created_anew_takes_the_place_of_the_old_one() {
             for broker in &brokers {
                 assert!(broker.shard.replicas.offline().is_empty());
             }
+        });
+    }
+}
+
+#[test]
+fn partitions_that_the_new_topic_lacks_are_deleted() {
+    let snapshots = [("metadata.log.max.record.bytes.between.snapshots", "1")];
+    for (seed, settings) in [(944, &[][..]), (945, &snapshots)] {
+        in_world(seed, async |world| {
+            let mut brokers = cluster(&world, settings).await;
+            let mut client = Client::connect(&world.node("client"), brokers[0].address).await;
+            create(&mut client, "t", "2").await;
+            pause(&world, 1_000).await;
+            // This broker records the deletion, but cannot carry it out before it is killed.
+            world.disk("three").inject(Fault::new(OpKind::Meta, FaultKind::Eio).on("/t-"));
+            delete(&mut client, "t").await;
+            create_topic(&mut client, "t", 1).await;
+            pause(&world, 3_000).await;
+            drop(brokers.pop());
+            world.kill("three");
+            world.disk("three").clear_faults();
+            let has_last = || world.disk("three").files().iter().any(|file| file.starts_with("/data/t-7"));
+            assert!(has_last());
+            brokers.push(Broker::start(world.node("three"), 2, &[]).await);
+            pause(&world, 15_000).await;
+            assert!(!has_last());
         });
     }
 }

@@ -67,9 +67,62 @@ fn a_topic_can_be_created_again_after_its_deletion_was_cut_off() {
                 world.crash("broker");
                 (broker, client) = connect(&world).await;
             }
-            assert_eq!((directories(&world, "/t-0"), directories(&world, "-stray")), (1, 0));
+            assert_eq!(directories(&world, "/t-0"), usize::from(!restart));
             create_and_use(&mut client).await;
-            assert_eq!((directories(&world, "/t-0"), directories(&world, "-stray")), (1, 1), "kept");
+            assert_eq!((directories(&world, "/t-0"), directories(&world, "-stray")), (1, 0));
+            broker.stop().await;
+        });
+    }
+}
+
+/// Delete a topic that has checkpoints and records in a journal, while the checkpoint files cannot be written.
+async fn delete_on_full_disk(world: &SimWorld) -> (Broker, Client) {
+    let (broker, mut client) = connect(world).await;
+    create_topic(&mut client, "t", 4).await;
+    produce(&mut client, "t", &[0, 1, 2, 3], -1, "first").await.expect("an answer");
+    broker.stop().await;
+    world.kill("broker");
+    let (broker, mut client) = connect(world).await;
+    for _ in 0..50 {
+        produce(&mut client, "t", &[0, 1, 2, 3], -1, "first").await.expect("an answer");
+    }
+    world.disk("broker").inject(Fault::new(OpKind::Write, FaultKind::NoSpace).on("offset-checkpoint"));
+    delete(&mut client, "t").await;
+    let files = world.disk("broker").files();
+    let left: Vec<_> = files.iter().filter(|file| file.to_string_lossy().contains("/t-")).collect();
+    assert!(left.len() == 4 && left.iter().all(|file| file.ends_with("partition.metadata")), "{left:?}");
+    (broker, client)
+}
+
+#[test]
+fn a_deletion_on_a_full_disk_is_finished_when_there_is_space() {
+    in_world(23, async |world| {
+        let (broker, _client) = delete_on_full_disk(&world).await;
+        world.clock().sleep(Duration::from_secs(30)).await;
+        assert_eq!(directories(&world, "/t-3"), 1);
+        world.disk("broker").clear_faults();
+        world.clock().sleep(Duration::from_secs(10)).await;
+        assert_eq!((directories(&world, "/t-3"), directories(&world, "-delete")), (0, 0));
+        broker.stop().await;
+    });
+}
+
+#[test]
+fn a_topic_that_was_deleted_on_a_full_disk_can_be_created_again_across_a_crash() {
+    for is_created_first in [false, true] {
+        in_world(24, async |world| {
+            let (_broker, mut client) = delete_on_full_disk(&world).await;
+            if is_created_first {
+                create_topic(&mut client, "t", 1).await;
+            }
+            world.crash("broker");
+            world.disk("broker").clear_faults();
+            let (broker, mut client) = connect(&world).await;
+            if !is_created_first {
+                create_topic(&mut client, "t", 1).await;
+            }
+            assert_eq!(produce(&mut client, "t", &[0], -1, "second").await, Some(vec![(0, 0)]));
+            assert_eq!((directories(&world, "/t-3"), directories(&world, "-stray")), (0, 0));
             broker.stop().await;
         });
     }
