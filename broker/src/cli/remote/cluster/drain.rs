@@ -58,6 +58,15 @@ pub(super) fn drain(
                     partition.partition_index
                 );
             }
+            let leaderless =
+                seen.all_partitions().filter(|(_, it)| it.leader_id < 0 && it.replica_nodes.contains(&id));
+            if let leaderless @ [(topic, partition), ..] = &Vec::from_iter(leaderless)[..] {
+                note!(
+                    "warning: broker {id} may have to lead {} partition(s) that have no leader now, including {topic}-{}",
+                    leaderless.len(),
+                    partition.partition_index
+                );
+            }
             return Ok(brokers(&seen));
         }
         ensure!(

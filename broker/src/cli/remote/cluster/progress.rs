@@ -1,6 +1,6 @@
 //! Waits for reassignments, with a progress bar on a terminal and plain lines elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,9 @@ const POLL: Duration = Duration::from_millis(500);
 const LEADER_CHECK: Duration = Duration::from_secs(5);
 /// Checks in a row that must find no leader; a broker may only be restarting.
 const LEADERLESS_CHECKS_MAX: u32 = 6;
+
+/// How long a broker's metadata may lag behind the end of a move.
+const METADATA_LAG_MAX: Duration = Duration::from_secs(10);
 
 const UNREADABLE: &str = "the moves continue, but their progress cannot be read";
 
@@ -59,6 +62,39 @@ pub(super) fn wait_for_moves(
         }
         std::thread::sleep(POLL);
     }
+}
+
+/// Fail if a move that has ended has left its partition on the brokers where it began.
+pub(super) fn check_not_cancelled(
+    remote: &Remote,
+    client: &mut Client,
+    before: &Assignment,
+    targets: &Assignment,
+) -> anyhow::Result<()> {
+    let brokers = |replicas: &[i32]| replicas.iter().copied().collect::<BTreeSet<_>>();
+    let names = targets.keys().map(|(topic, _)| topic.clone()).collect();
+    let deadline = Instant::now() + METADATA_LAG_MAX;
+    while !targets.is_empty() {
+        let topics = remote.poll(client, |client| ask_topics(client, Some(&names)));
+        let mut cancelled = BTreeSet::new();
+        for topic in topics.context("the moves have ended, but their result cannot be read")? {
+            for partition in &topic.partitions {
+                let key = (topic.name.clone().unwrap_or_default(), partition.partition_index);
+                let (Some(from), Some(to)) = (before.get(&key), targets.get(&key)) else { continue };
+                if brokers(from) != brokers(to) && brokers(from) == brokers(&partition.replica_nodes) {
+                    cancelled.insert(key);
+                }
+            }
+        }
+        let Some((topic, index)) = cancelled.first() else { break };
+        ensure!(
+            Instant::now() < deadline,
+            "the moves of {} partition(s) were cancelled, including {topic}-{index}",
+            cancelled.len()
+        );
+        std::thread::sleep(POLL);
+    }
+    Ok(())
 }
 
 fn new_bar(total: usize) -> ProgressBar {
