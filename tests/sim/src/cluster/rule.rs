@@ -79,6 +79,8 @@ struct Replica {
     /// Its log may have been replaced since, by one that the watcher has yet to find.
     is_distrusted: bool,
     is_sole: bool,
+    /// Its log has failed to open since, so the watcher cannot see it being deleted.
+    was_unopened: bool,
 }
 
 impl Replica {
@@ -93,6 +95,7 @@ impl Replica {
             view: replica.view(),
             is_distrusted: replica.is_distrusted(),
             is_sole: replica.record().replicas.len() == 1,
+            was_unopened: false,
         }
     }
 
@@ -106,8 +109,10 @@ impl Replica {
 
     /// Whether `record` took the replica out of `directory` before `now`. Then `now` may be a new log, even if the watcher missed the deletion.
     fn was_removed(&self, record: &PartitionRecord, directory: DirectoryId, now: &Self) -> bool {
-        (self.partition_epoch..now.partition_epoch).contains(&record.partition_epoch)
-            && !record.replicas.contains_key(&self.life.0)
+        let epoch = record.partition_epoch;
+        let has_left = epoch < now.partition_epoch && !record.replicas.contains_key(&self.life.0);
+        (self.partition_epoch..=now.partition_epoch).contains(&epoch)
+            && (has_left || self.was_unopened)
             && !record.durable.among.contains(&directory)
     }
 
@@ -156,6 +161,10 @@ pub(super) async fn watch(shard: Rc<ShardServices<SimEffects>>) {
         for (topic, id, _) in
             shard.image().partitions_on(shard.identity.node_id).filter(|(topic, ..)| &*topic.name != VOLATILE)
         {
+            if shard.replicas.offline().find(topic.id, id).is_some_and(|it| !it.is_readable) {
+                let key = PartitionKey { topic: topic.id, partition: id };
+                stage.rule.borrow_mut().see_unopened(key, shard.identity.node_id);
+            }
             let Some(partition) =
                 shard.replicas.hosted(topic.id, id).filter(|it| !known.contains_key(&it.key()))
             else {
@@ -256,6 +265,11 @@ impl Rule {
         if let Some(follower) = replica.filter(|it| it.leads_in.is_none()) {
             follower.high_watermark = Offset::ZERO;
         }
+    }
+
+    fn see_unopened(&mut self, key: PartitionKey, node: NodeId) {
+        let replicas = self.partitions.entry(key).or_default().replicas.values_mut();
+        replicas.filter(|it| it.life.0 == node).for_each(|it| it.was_unopened = true);
     }
 
     fn see_deleted(&mut self, key: PartitionKey, directory: DirectoryId) -> Result<(), String> {
