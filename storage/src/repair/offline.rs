@@ -25,7 +25,7 @@ use crate::segment::tail::to_u64;
 use crate::segment::{LogSegment, txn_index};
 
 /// The end of the last file, which is not known after a crash.
-const UNKNOWN_END: Offset = Offset(i64::MAX);
+pub(super) const UNKNOWN_END: Offset = Offset(i64::MAX);
 
 impl<E: Effects> Log<E> {
     /// Restore the range at which recovery has stopped, and close the log so that it can be opened again.

@@ -7,6 +7,7 @@ use model::{EndMarker, Offset, RecordBatch};
 use runtime::{Clock, Disk, Effects, File, IoClass, OpenOptions};
 
 use super::donors::{Donors, end_of};
+use super::offline::UNKNOWN_END;
 use super::tombstones::{Cleaned, Splice};
 use super::walk::{WINDOW, Walk};
 use super::{RepairError, Replicas};
@@ -25,8 +26,8 @@ const PATCH_BYTES_MAX: usize = 8 << 20;
 /// An index holds no larger position.
 const SEGMENT_BYTES_MAX: u64 = (1 << 31) - 1;
 
-/// The batches that fill the file from the place of `walk` exactly up to `limit`, or up to an earlier intact batch. `None` if no replica's
-/// batches do. A `limit` at position `u64::MAX` stands for a file whose length is unknown.
+/// The batches that fill the file from the place of `walk` exactly up to `limit`, or up to an earlier intact batch, or up to the padding
+/// of the last file. `None` if no replica's batches do. A `limit` at position `u64::MAX` stands for a file whose length is unknown.
 pub(super) async fn plan_patch<E: Effects, R: Replicas>(
     walk: &mut Walk<'_, E>,
     limit: Boundary,
@@ -53,7 +54,10 @@ pub(super) async fn plan_patch<E: Effects, R: Replicas>(
                     Boundary { position: start.position + to_u64(patch.len()), offset: batch.next_offset() };
                 let is_anywhere = limit.position == u64::MAX || planted(Mutant::PatchesAnySize);
                 let is_at_limit = place == limit || (place.offset == limit.offset && is_anywhere);
-                if is_at_limit || walk.continues_at(place, batch.leader_epoch()).await? {
+                if is_at_limit
+                    || walk.continues_at(place, batch.leader_epoch()).await?
+                    || (limit.offset == UNKNOWN_END && walk.ends_with(batch.bytes(), place.position).await?)
+                {
                     return Ok(Some(patch));
                 }
             }

@@ -3,6 +3,7 @@
 //! It never searches the bytes for something that looks like a batch, because a record's value may hold one. It continues only where a
 //! length field, the offset index or another replica says that a batch starts.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -24,6 +25,11 @@ pub(super) const WINDOW: u64 = (256 << 10) - PAGE;
 const UNVERIFIED_BYTES_MAX: u64 = 4 << 20;
 
 const HEADER: usize = RecordBatch::HEADER_SIZE;
+const LENGTH: Range<usize> = RecordBatch::LOG_OVERHEAD - 4..RecordBatch::LOG_OVERHEAD;
+const CHECKSUM: Range<usize> = RecordBatch::CRC_START - 4..RecordBatch::CRC_START;
+
+/// How many of a batch's last bytes show whether its end was erased.
+const LAST_BYTES: usize = 8;
 
 /// A position in a segment, and the file to read on from there.
 pub(super) struct Walk<'a, E: Effects> {
@@ -142,6 +148,27 @@ impl<'a, E: Effects> Walk<'a, E> {
         Ok(RecordBatch::parse(&bytes).is_ok_and(|it| epoch == LeaderEpoch::NONE || follows(it)))
     }
 
+    /// Whether a damaged copy of `batch` ends at `end`, with only padding after it. Damage that has erased later batches would have
+    /// erased the last bytes of this one too.
+    pub(super) async fn ends_with(&mut self, batch: &[u8], end: u64) -> Result<bool, StorageError> {
+        let size = to_u64(batch.len());
+        let Some(stored) = intact(self.bytes(end - size, size).await)? else { return Ok(false) };
+        let is_same = [LENGTH, CHECKSUM].into_iter().any(|field| stored[field.clone()] == batch[field]);
+        let used = batch.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+        if !is_same || is_zero(&stored[used.saturating_sub(LAST_BYTES)..used]) {
+            return Ok(false);
+        }
+        let mut at = end;
+        while at < self.file_length() {
+            let length = WINDOW.min(self.file_length() - at);
+            if !intact(self.bytes(at, length).await)?.is_some_and(|piece| is_zero(&piece)) {
+                return Ok(false);
+            }
+            at += length;
+        }
+        Ok(true)
+    }
+
     /// The nearest of some index entries before or after `position` that leads to its batch.
     async fn indexed_batch(
         &mut self,
@@ -207,7 +234,7 @@ impl<'a, E: Effects> Walk<'a, E> {
                 let piece = self.bytes(at, WINDOW.min(position + size - at)).await?;
                 (at, sum) = (at + to_u64(piece.len()), crc32c::crc32c_append(sum, &piece));
             }
-            if header[RecordBatch::CRC_START - 4..RecordBatch::CRC_START] != sum.to_be_bytes() {
+            if header[CHECKSUM] != sum.to_be_bytes() {
                 return Err(self.damaged(&"the checksum does not match"));
             }
         }
@@ -263,6 +290,10 @@ impl<'a, E: Effects> Walk<'a, E> {
         let Boundary { position, offset } = self.place;
         StorageError::Corrupt { path: self.path.clone(), position, offset, message: problem.to_string() }
     }
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.iter().all(|byte| *byte == 0)
 }
 
 /// `None` in place of an error that shows damage.

@@ -363,6 +363,48 @@ fn a_raised_offset_of_the_last_batch_is_no_gap_after_a_crash() {
     }
 }
 
+/// The outcome of a repair after a crash and `harm` to the last segment. That has two batches below the recovery point, and perhaps one above.
+async fn recover_from_crash(
+    world: &SimWorld,
+    has_third: bool,
+    harm: impl FnOnce(&mut Vec<u8>),
+) -> Result<(), RepairError> {
+    let ((a, log), (_b, other)) = (filled(world, "a", false).await, filled(world, "b", false).await);
+    // Until the recovery point is in its file.
+    pause(&world.node("a"), 60_000).await;
+    if has_third {
+        write(&log, RECORDS..RECORDS + 1).await;
+    }
+    drop((a, log));
+    world.kill("a");
+    let mut file = world.disk("a").read(segment(12)).unwrap();
+    file.resize(4096, 0);
+    harm(&mut file);
+    world.disk("a").set_content(segment(12), file);
+    recover(world, &other, false).await?;
+    assert_eq!(stored(world, "a"), stored(world, "b"));
+    Ok(())
+}
+
+#[test]
+fn any_byte_of_the_last_batch_is_restored_after_a_crash() {
+    for position in BATCH_BYTES..2 * BATCH_BYTES {
+        let outcome = in_world(None, async |world| {
+            recover_from_crash(world, false, |file| file[position] ^= 0x90).await
+        });
+        assert!(outcome.is_ok(), "byte {position}: {outcome:?}");
+    }
+}
+
+#[test]
+fn damage_that_may_hide_later_batches_is_not_taken_for_the_end_of_the_log() {
+    for byte in [0, 0xee] {
+        let harm = |file: &mut Vec<u8>| file[BATCH_BYTES + 40..3 * BATCH_BYTES].fill(byte);
+        let outcome = in_world(None, async |world| recover_from_crash(world, true, harm).await);
+        assert!(matches!(outcome, Err(RepairError::Lost)), "{byte}: {outcome:?}");
+    }
+}
+
 /// Open the log of "a" and repair it as a broker does.
 pub(crate) async fn recover(world: &SimWorld, other: &SimLog, compact: bool) -> Result<SimLog, RepairError> {
     let (broker, mut log) = open(world, "a", compact).await;
