@@ -223,7 +223,7 @@ impl<E: Effects> LogManager<E> {
     /// # Errors
     /// [`StorageError`].
     pub async fn set_aside(&self, tp: &TopicPartition) -> Result<(), StorageError> {
-        removal::set_aside(&self.shard, tp, Removal::Replica).await
+        removal::set_aside(&self.shard, tp, Removal::Topic).await
     }
 
     /// Fail the directory if it takes no writes any more.

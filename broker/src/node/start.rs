@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use anyhow::Context;
-use model::{BrokerEpoch, TopicPartition};
+use model::{BrokerEpoch, TopicId, TopicPartition};
 use replication::link::Identity;
 use runtime::hash::HashMap;
 use runtime::mesh::{MeshPort, mesh};
@@ -98,7 +98,7 @@ pub(super) async fn start_first_unless<E: Effects>(
         Ok(origin) => open_first(&effects, options, origin, shards, stop).await,
         Err(error) => Err(error),
     };
-    let (shared, logs, controller) = match opened {
+    let (shared, logs, controller, emptied) = match opened {
         Ok(opened) => opened,
         Err(error) => {
             for target in 1..shards {
@@ -110,10 +110,13 @@ pub(super) async fn start_first_unless<E: Effects>(
     for target in 1..shards {
         ports.start.send(target, Some(shared.clone())).await;
     }
-    Ok(Shard::new(0, effects, shared, options, logs, ports.calls, Some(controller)))
+    let shard = Shard::new(0, effects, shared, options, logs, ports.calls, Some(controller));
+    shard.services.replicas.finish_deletions(emptied);
+    Ok(shard)
 }
 
-type Opened<E> = (Shared, Rc<LogManagers<E>>, Rc<Controller<E>>);
+/// The last part lists the emptied directories of deleted topics.
+type Opened<E> = (Shared, Rc<LogManagers<E>>, Rc<Controller<E>>, Vec<(TopicId, TopicPartition)>);
 
 async fn open_first<E: Effects>(
     effects: &E,
@@ -160,13 +163,15 @@ async fn open_first<E: Effects>(
         replica_places::settle(effects, node_id, &log_dirs, &found, &controller).await?;
     }
     let image = controller.image();
-    if controller.is_alone() {
-        Box::pin(unknown_logs::sort_out(effects, node_id, &logs, &found, &image)).await;
-    }
+    let emptied = if controller.is_alone() {
+        Box::pin(unknown_logs::sort_out(effects, node_id, &logs, &found, &image)).await
+    } else {
+        Vec::new()
+    };
     let dynamic =
         BrokerConfig::with_dynamic(config, &image.broker_configs(None), &image.broker_configs(Some(node_id)));
     shared.placement = place_chosen(dynamic.as_ref().unwrap_or(config).partition_shards(), &image, shards);
-    Ok((shared, logs, controller))
+    Ok((shared, logs, controller, emptied))
 }
 
 /// The placement with what the settings choose, as far as there are such partitions and shards: with fewer cores, or without a

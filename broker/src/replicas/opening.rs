@@ -101,7 +101,10 @@ impl<E: Effects> ReplicaManager<E> {
         let reason = error.to_string();
         let offline = OfflinePartition { name: name.clone(), is_readable: false, reason };
         self.offline.note_cause(topic, offline, error.may_pass());
-        if !error.may_pass() {
+        if self.may_lag() && matches!(error, StorageError::OtherTopic { .. }) {
+            // Metadata that is still to come may delete this topic, and create the one in the directory.
+            self.open_again(topic, name.partition);
+        } else if !error.may_pass() {
             self.reopening.forget(topic, name.partition);
             // With its registration a broker that has another disk gets other places for what others have, too.
             let has_others = self
@@ -164,8 +167,13 @@ impl<E: Effects> ReplicaManager<E> {
         let open = || self.logs.open_log(name.clone(), topic_id, directory, self.log_config(config));
         match open().await {
             Err(StorageError::OtherTopic { found, .. }) if self.image().was_removed(found) => {
-                self.logs.manager(directory)?.purge_unopened(name, found, |_| true).await?;
-                tracing::info!(partition = %name, "removed the directory of a deleted topic with the same name");
+                let manager = self.logs.manager(directory)?;
+                if manager.dir().is_emptied(&self.effects, name).await? {
+                    manager.purge_unopened(name, found, |_| true).await?;
+                } else {
+                    // An operator may have put it back, and it may be the last copy.
+                    self.logs.set_aside(name, directory).await?;
+                }
                 open().await
             }
             opened => opened,

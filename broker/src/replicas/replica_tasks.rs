@@ -116,6 +116,7 @@ impl<E: Effects> ReplicaTasks<E> {
 
     async fn write_views(self: Rc<Self>, place: usize) {
         let Views { waiting, is_writing } = &self.views[place];
+        let mut is_reported = false;
         loop {
             let views = waiting.take();
             if views.is_empty() {
@@ -125,6 +126,14 @@ impl<E: Effects> ReplicaTasks<E> {
             match self.logs.all()[place].write_views(of_logs).await {
                 Ok(()) => views.iter().for_each(|(partition, view)| partition.view_written(*view)),
                 Err(error) if error.may_pass() => {
+                    if !std::mem::replace(&mut is_reported, true) {
+                        tracing::warn!(
+                            count = views.len(),
+                            first = %views[0].0.name,
+                            %error,
+                            "cannot store the leader epochs of replicas; retrying. Until then they confirm no writes, and no replica can join or take over those that this broker leads"
+                        );
+                    }
                     waiting.borrow_mut().extend(views);
                     self.pause().await;
                 }

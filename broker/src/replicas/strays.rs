@@ -10,12 +10,14 @@ use runtime::Effects;
 use storage::{LogDir, LogManager, StorageError};
 
 use super::replica_manager::{Hosted, ReplicaManager};
+use crate::metadata::CLUSTER_METADATA;
 
 impl<E: Effects> ReplicaManager<E> {
     /// Have the strays of this shard deleted, in their turn among the changes of logs.
     pub(super) async fn delete_strays(self: Rc<Self>) {
         let mut strays: Vec<(TopicId, PartitionId)> = self.hosted.borrow().keys().copied().collect();
         for manager in self.logs.all() {
+            self.drop_stale_checkpoints(manager.dir()).await;
             let stored = match manager.dir().stored(&self.effects).await {
                 Ok(stored) => stored,
                 Err(error) => {
@@ -37,6 +39,27 @@ impl<E: Effects> ReplicaManager<E> {
         strays.sort_unstable();
         let _stopping = self.add_log_changes(strays).await;
         self.tidy_moves().await;
+    }
+
+    /// Delete directories that a single broker has found at its start, with the retries of any other deletion.
+    pub(crate) fn finish_deletions(self: &Rc<Self>, emptied: Vec<(TopicId, TopicPartition)>) {
+        for (topic_id, tp) in emptied {
+            let partition = tp.partition;
+            self.set_hosted(topic_id, partition, Some(Hosted::Offline(tp, StorageError::Closed)));
+            self.open_again(topic_id, partition);
+        }
+    }
+
+    /// A replica that has left a full disk can leave its checkpoints behind. A new topic of that name would take them for lost data.
+    async fn drop_stale_checkpoints(&self, dir: &Arc<LogDir>) {
+        let has_left = |tp: &TopicPartition| {
+            let image = self.image();
+            let topic = image.topic(&tp.topic).filter(|topic| topic.has_partition(tp.partition));
+            &*tp.topic != CLUSTER_METADATA && topic.is_none_or(|topic| self.may_delete(topic, tp.partition))
+        };
+        if let Err(error) = dir.forget_missing(&self.effects, has_left).await {
+            tracing::warn!(%error, "cannot drop the checkpoints of partitions that have left this broker; retrying later");
+        }
     }
 
     /// Delete the log of a removed topic whose successor of the same name is in another directory. Opening the successor does not find it.

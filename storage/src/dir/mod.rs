@@ -92,6 +92,8 @@ struct State {
     writing: bool,
     /// Names that the checkpoints have forgotten, but perhaps not yet their files.
     forgotten: BTreeSet<TopicPartition>,
+    /// Partitions that had checkpoints but no directory at the start, and have not been opened since.
+    missing: BTreeSet<TopicPartition>,
     /// Partitions that are as a former broker has left them when it was killed.
     unrecovered: BTreeSet<TopicPartition>,
     /// Those that one shard has released and the next has not opened yet.
@@ -107,6 +109,23 @@ struct State {
     registered: Option<BrokerEpoch>,
     /// Some logs were closed without a checkpoint.
     is_quick_stop: bool,
+}
+
+impl State {
+    /// Drop a partition's checkpoints; return whether the files may still have any.
+    fn forget(&mut self, tp: &TopicPartition) -> bool {
+        self.missing.remove(tp);
+        self.unrecovered.remove(tp);
+        self.released.remove(tp);
+        for which in 0..CHECKPOINT_FILES.len() {
+            if self.checkpoints[which].remove(tp).is_some() {
+                self.changes += 1;
+                self.changed[which] = self.changes;
+                self.forgotten.insert(tp.clone());
+            }
+        }
+        self.forgotten.contains(tp)
+    }
 }
 
 /// Which checkpoint file.
@@ -313,6 +332,9 @@ impl LogDir {
             others.iter().filter_map(|entry| TopicPartition::from_dir_name(&entry.name)).collect();
         let mut state = self.state();
         state.leftovers = leftovers.into_iter().map(|entry| self.path.join(entry.name)).collect();
+        let present = BTreeSet::from_iter(&partitions);
+        let named = state.checkpoints.iter().flat_map(Offsets::keys);
+        state.missing = named.filter(|tp| !present.contains(tp)).cloned().collect();
         if !self.clean {
             state.unrecovered = partitions.iter().cloned().collect();
         }
@@ -343,6 +365,21 @@ impl LogDir {
         topic_id_in(effects.disk(), &self.path.join(tp.dir_name())).await
     }
 
+    /// Whether a partition's directory holds nothing but its identity, as after a deletion on a full disk.
+    ///
+    /// # Errors
+    /// [`StorageError::Io`].
+    pub async fn is_emptied<E: Effects>(
+        &self,
+        effects: &E,
+        tp: &TopicPartition,
+    ) -> Result<bool, StorageError> {
+        let path = self.path.join(tp.dir_name());
+        let entries = effects.disk().list_dir(&path).await;
+        let entries = entries.map_err(|error| StorageError::io("list", &path, &error))?;
+        Ok(entries.iter().all(|entry| entry.name == PARTITION_METADATA_FILE))
+    }
+
     /// The path of a shard's journal, which the start has seen to that it is not there.
     pub(crate) fn new_journal_path(&self) -> PathBuf {
         let mut state = self.state();
@@ -365,6 +402,7 @@ impl LogDir {
     /// Note that a partition's log is open and in order.
     pub(crate) fn note_recovered(&self, tp: &TopicPartition) {
         let mut state = self.state();
+        state.missing.remove(tp);
         state.unrecovered.remove(tp);
         state.released.remove(tp);
     }
@@ -469,17 +507,7 @@ impl LogDir {
     ) -> Result<(), StorageError> {
         let mut is_known = false;
         for tp in partitions {
-            let mut state = self.state();
-            state.unrecovered.remove(tp);
-            state.released.remove(tp);
-            for which in 0..CHECKPOINT_FILES.len() {
-                if state.checkpoints[which].remove(tp).is_some() {
-                    state.changes += 1;
-                    state.changed[which] = state.changes;
-                    state.forgotten.insert(tp.clone());
-                }
-            }
-            is_known |= state.forgotten.contains(tp);
+            is_known |= self.state().forget(tp);
         }
         if !is_known {
             return Ok(());
@@ -490,6 +518,28 @@ impl LogDir {
             state.forgotten.remove(tp);
         }
         Ok(())
+    }
+
+    /// Drop the checkpoints of partitions that had no directory at the start, if `has_left` says that they do not belong here.
+    /// Those of the others are evidence of lost data. Only the first call has an effect.
+    ///
+    /// # Errors
+    /// [`StorageError`]. The next write of the checkpoints then drops them.
+    pub async fn forget_missing<E: Effects>(
+        self: &Arc<Self>,
+        effects: &E,
+        has_left: impl Fn(&TopicPartition) -> bool,
+    ) -> Result<(), StorageError> {
+        let is_known = {
+            // One lock for both, so that no log of such a name is created in between.
+            let mut state = self.state();
+            let mut is_known = false;
+            for tp in std::mem::take(&mut state.missing).into_iter().filter(has_left) {
+                is_known |= state.forget(&tp);
+            }
+            is_known
+        };
+        if is_known { self.write_checkpoints(effects).await } else { Ok(()) }
     }
 
     /// Whether change number `change` is on disk.

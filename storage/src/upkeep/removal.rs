@@ -18,8 +18,8 @@ const NAME_MAX: usize = 255;
 /// Why a partition's directory goes. It matters on a full disk, where the checkpoint files cannot be written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Removal {
-    /// Its topic stays. The directory is renamed all the same. If stale checkpoints survive a crash and the replica comes back, it
-    /// counts as damaged and is copied from its leader.
+    /// Its topic stays. The directory is renamed all the same. Stale checkpoints that survive a crash are dropped by
+    /// [`crate::LogDir::forget_missing`]. If the replica is back by then, it counts as damaged and is copied from its leader.
     Replica,
     /// Its topic was deleted. The directory keeps its name and its identity until the checkpoints are gone, because a new topic of
     /// that name would take them for a sign of lost data.

@@ -8,7 +8,9 @@ use runtime::Clock;
 use runtime::sim::{Fault, FaultKind, OpKind, SimWorld};
 
 use crate::harness::{Broker, Client, in_world};
+use crate::log_lines::{listen, logged};
 use crate::metadata::delete;
+use crate::reassignment::{create_on, reassign, until_moved};
 use crate::records::{create_topic, produce};
 
 const NAMES: [&str; 3] = ["one", "two", "three"];
@@ -128,9 +130,68 @@ fn partitions_that_the_new_topic_lacks_are_deleted() {
     }
 }
 
+/// A cluster whose topic "t" has one record, on the third broker alone. A restart has put it into the checkpoints.
+async fn with_single_copy(world: &SimWorld) -> (Vec<Broker>, Client, [i32; 3]) {
+    let mut brokers = cluster(world, &[]).await;
+    let ids = [0, 1, 2].map(|at| brokers[at].shard.identity.node_id.0);
+    let mut client = Client::connect(&world.node("client"), brokers[0].address).await;
+    create_on(&mut client, "t", &ids[2..]).await;
+    pause(world, 1_000).await;
+    assert_eq!(produce_to(world, &brokers[2]).await, Some(vec![(0, 0)]));
+    brokers.pop().expect("there are three").stop().await;
+    world.kill("three");
+    brokers.push(Broker::start(world.node("three"), 2, &[]).await);
+    pause(world, 10_000).await;
+    (brokers, client, ids)
+}
+
+async fn produce_to(world: &SimWorld, broker: &Broker) -> Option<Vec<(i16, i64)>> {
+    let mut client = Client::connect(&world.node("client"), broker.address).await;
+    produce(&mut client, "t", &[0], -1, "x").await
+}
+
+#[test]
+fn a_replica_that_has_left_a_full_disk_does_not_keep_a_new_topic_offline() {
+    in_world(946, async |world| {
+        let (mut brokers, mut client, ids) = with_single_copy(&world).await;
+        assert_eq!(reassign(&mut client, "t", Some(&[ids[0], ids[2]])).await, Some(0));
+        until_moved(&world, &brokers[0], &[ids[0], ids[2]]).await;
+        pause(&world, 1_000).await;
+        assert_eq!(reassign(&mut client, "t", Some(&ids[..1])).await, Some(0));
+        world.disk("three").inject(Fault::new(OpKind::Write, FaultKind::NoSpace).on("offset-checkpoint"));
+        until_moved(&world, &brokers[0], &ids[..1]).await;
+        pause(&world, 3_000).await;
+        drop(brokers.pop());
+        world.crash("three");
+        world.disk("three").clear_faults();
+        brokers.push(Broker::start(world.node("three"), 2, &[]).await);
+        pause(&world, 15_000).await;
+        delete(&mut client, "t").await;
+        create_on(&mut client, "t", &ids[2..]).await;
+        pause(&world, 1_000).await;
+        assert_eq!(produce_to(&world, &brokers[2]).await, Some(vec![(0, 0)]));
+    });
+}
+
+#[test]
+fn a_move_that_waits_for_a_full_disk_is_reported_and_resumes() {
+    listen();
+    in_world(947, async |world| {
+        let (brokers, mut client, ids) = with_single_copy(&world).await;
+        world.disk("three").inject(Fault::new(OpKind::Write, FaultKind::NoSpace).on("view-checkpoint"));
+        assert_eq!(reassign(&mut client, "t", Some(&ids[..1])).await, Some(0));
+        pause(&world, 5_000).await;
+        let lines = logged("cannot store the leader epochs");
+        assert!(lines.len() == 1 && lines[0].contains("t-0"), "{lines:?}");
+        world.disk("three").clear_faults();
+        until_moved(&world, &brokers[0], &ids[..1]).await;
+    });
+}
+
 /// A start goes through the old topic and its removal once more before it hears of the new one, whose records are in the directory.
 #[test]
 fn a_topic_that_was_created_anew_keeps_its_records_through_a_start() {
+    listen();
     in_world(943, async |world| {
         let mut brokers = cluster(&world, &[]).await;
         let mut client = Client::connect(&world.node("client"), brokers[0].address).await;
@@ -146,6 +207,7 @@ fn a_topic_that_was_created_anew_keeps_its_records_through_a_start() {
         }
         pause(&world, 15_000).await;
         assert_in_sync(&brokers[0], "t");
+        assert_eq!(logged("partition is offline"), Vec::<String>::new());
         for (name, broker) in NAMES.iter().zip(&brokers) {
             assert_eq!(strays(&world, name), Vec::<String>::new());
             let ends = broker.node.call_all(|shard| async move {

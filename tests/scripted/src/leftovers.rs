@@ -69,7 +69,7 @@ fn a_topic_can_be_created_again_after_its_deletion_was_cut_off() {
             }
             assert_eq!(directories(&world, "/t-0"), usize::from(!restart));
             create_and_use(&mut client).await;
-            assert_eq!((directories(&world, "/t-0"), directories(&world, "-stray")), (1, 0));
+            assert_eq!((directories(&world, "/t-0"), directories(&world, "-stray")), (1, 1), "kept");
             broker.stop().await;
         });
     }
@@ -96,33 +96,46 @@ async fn delete_on_full_disk(world: &SimWorld) -> (Broker, Client) {
 
 #[test]
 fn a_deletion_on_a_full_disk_is_finished_when_there_is_space() {
-    in_world(23, async |world| {
-        let (broker, _client) = delete_on_full_disk(&world).await;
-        world.clock().sleep(Duration::from_secs(30)).await;
-        assert_eq!(directories(&world, "/t-3"), 1);
-        world.disk("broker").clear_faults();
-        world.clock().sleep(Duration::from_secs(10)).await;
-        assert_eq!((directories(&world, "/t-3"), directories(&world, "-delete")), (0, 0));
-        broker.stop().await;
-    });
+    for restart in [false, true] {
+        in_world(23, async |world| {
+            let (mut broker, _client) = delete_on_full_disk(&world).await;
+            if restart {
+                world.kill("broker");
+                broker = connect(&world).await.0;
+            }
+            world.clock().sleep(Duration::from_secs(30)).await;
+            assert_eq!(directories(&world, "/t-3"), 1);
+            world.disk("broker").clear_faults();
+            world.clock().sleep(Duration::from_secs(10)).await;
+            assert_eq!((directories(&world, "/t-3"), directories(&world, "-delete")), (0, 0));
+            broker.stop().await;
+        });
+    }
 }
 
 #[test]
 fn a_topic_that_was_deleted_on_a_full_disk_can_be_created_again_across_a_crash() {
-    for is_created_first in [false, true] {
+    for (is_created_first, is_power_cut) in [(false, false), (false, true), (true, false), (true, true)] {
         in_world(24, async |world| {
             let (_broker, mut client) = delete_on_full_disk(&world).await;
             if is_created_first {
                 create_topic(&mut client, "t", 1).await;
             }
-            world.crash("broker");
+            if is_power_cut {
+                world.crash("broker");
+            } else {
+                world.kill("broker");
+            }
             world.disk("broker").clear_faults();
             let (broker, mut client) = connect(&world).await;
             if !is_created_first {
                 create_topic(&mut client, "t", 1).await;
             }
             assert_eq!(produce(&mut client, "t", &[0], -1, "second").await, Some(vec![(0, 0)]));
-            assert_eq!((directories(&world, "/t-3"), directories(&world, "-stray")), (0, 0));
+            world.clock().sleep(Duration::from_secs(1)).await;
+            assert_eq!(directories(&world, "/t-3"), 0);
+            // A power cut can bring the removed files back. Their directories are then set aside.
+            assert!(is_power_cut || directories(&world, "-stray") == 0);
             broker.stop().await;
         });
     }
