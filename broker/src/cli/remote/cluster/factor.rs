@@ -6,7 +6,7 @@ use client::cluster::{
     Assignment, Seen, moving, plan, request_elections, start_moves, targets, with_leader_rack,
 };
 
-use super::progress::{check_not_cancelled, wait_for_moves};
+use super::progress::{completed_moves, wait_for_moves};
 use crate::cli::remote::Remote;
 
 /// Check that [`set_replication_factor`] is possible, without changing anything.
@@ -31,11 +31,10 @@ pub(in crate::cli::remote) fn set_replication_factor(
     factor: u16,
 ) -> anyhow::Result<()> {
     let client = &mut remote.connect()?;
-    let before = Seen::ask(client)?.assignment(Some(topic), None)?;
     let after = planned(client, topic, factor)?;
     start_moves(client, &after)?;
     wait_for_moves(remote, client, &after)?;
-    check_not_cancelled(remote, client, &before, &after)?;
+    let after = completed_moves(remote, client, after)?;
     // A preferred replica that cannot lead yet takes over at the controller's next leader rebalance.
     request_elections(client, after.into_keys(), false)?;
     Ok(())

@@ -9,7 +9,7 @@ use client::cluster::{
 };
 use serde_json::json;
 
-use super::progress::{check_not_cancelled, wait_for_moves};
+use super::progress::{completed_moves, wait_for_moves};
 use super::tables::warn_of_leaderless;
 use crate::cli::remote::Remote;
 use crate::cli::remote::table::Table;
@@ -139,7 +139,7 @@ pub(super) fn carry_out(
         }
     }
     if !how.dry_run {
-        check_not_cancelled(remote, client, before, &after)?;
+        after = completed_moves(remote, client, after)?;
     }
     let rows = after.iter().map(|(key, to)| vec![json!(key.0), json!(key.1), json!(before[key]), json!(to)]);
     Ok(Table::list(&["topic", "partition", "from", "to"], rows))

@@ -8,6 +8,7 @@ use anyhow::{Context, ensure};
 use client::Client;
 use client::cluster::{Assignment, Key, ask_topics, moving};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use net::protocol::metadata::MetadataResponsePartition;
 
 use crate::cli::remote::Remote;
 
@@ -64,37 +65,40 @@ pub(super) fn wait_for_moves(
     }
 }
 
-/// Fail if a move that has ended has left its partition on the brokers where it began.
-pub(super) fn check_not_cancelled(
+/// Check that the moves that have ended have reached their targets, and return those. Deleted topics are left out.
+pub(super) fn completed_moves(
     remote: &Remote,
     client: &mut Client,
-    before: &Assignment,
-    targets: &Assignment,
-) -> anyhow::Result<()> {
+    mut targets: Assignment,
+) -> anyhow::Result<Assignment> {
     let brokers = |replicas: &[i32]| replicas.iter().copied().collect::<BTreeSet<_>>();
-    let names = targets.keys().map(|(topic, _)| topic.clone()).collect();
     let deadline = Instant::now() + METADATA_LAG_MAX;
     while !targets.is_empty() {
-        let topics = remote.poll(client, |client| ask_topics(client, Some(&names)));
-        let mut cancelled = BTreeSet::new();
-        for topic in topics.context("the moves have ended, but their result cannot be read")? {
-            for partition in &topic.partitions {
-                let key = (topic.name.clone().unwrap_or_default(), partition.partition_index);
-                let (Some(from), Some(to)) = (before.get(&key), targets.get(&key)) else { continue };
-                if brokers(from) != brokers(to) && brokers(from) == brokers(&partition.replica_nodes) {
-                    cancelled.insert(key);
-                }
-            }
+        let current = remote.poll(client, |client| partitions_of(client, targets.keys()));
+        let current = current.context("the moves have ended, but their result cannot be read")?;
+        let missed = targets.iter().filter_map(|(key, to)| {
+            let replicas = &current.get(key)?.replica_nodes;
+            (brokers(replicas) != brokers(to)).then_some((key, replicas))
+        });
+        if let missed @ [((topic, index), replicas), ..] = &Vec::from_iter(missed)[..] {
+            ensure!(
+                Instant::now() < deadline,
+                "the moves of {} partition(s) were cancelled or redirected, including {topic}-{index}, whose replicas are {replicas:?}",
+                missed.len()
+            );
+            std::thread::sleep(POLL);
+            continue;
         }
-        let Some((topic, index)) = cancelled.first() else { break };
-        ensure!(
-            Instant::now() < deadline,
-            "the moves of {} partition(s) were cancelled, including {topic}-{index}",
-            cancelled.len()
-        );
-        std::thread::sleep(POLL);
+        let deleted = Vec::from_iter(targets.extract_if(.., |key, _| !current.contains_key(key)));
+        if let Some(((topic, index), _)) = deleted.first() {
+            note!(
+                "warning: {} partition(s) were deleted meanwhile, including {topic}-{index}",
+                deleted.len()
+            );
+        }
+        break;
     }
-    Ok(())
+    Ok(targets)
 }
 
 fn new_bar(total: usize) -> ProgressBar {
@@ -105,11 +109,20 @@ fn new_bar(total: usize) -> ProgressBar {
 }
 
 fn any_has_leader(client: &mut Client, partitions: &[Key]) -> client::Result<bool> {
-    let names = partitions.iter().map(|(topic, _)| topic.clone()).collect();
-    let mut leaders = BTreeMap::new();
+    let current = partitions_of(client, partitions.iter())?;
+    Ok(partitions.iter().any(|key| current.get(key).is_some_and(|it| it.leader_id >= 0)))
+}
+
+/// All partitions of the topics that `keys` name.
+fn partitions_of<'a>(
+    client: &mut Client,
+    keys: impl Iterator<Item = &'a Key>,
+) -> client::Result<BTreeMap<Key, MetadataResponsePartition>> {
+    let names = keys.map(|(topic, _)| topic.clone()).collect();
+    let mut partitions = BTreeMap::new();
     for topic in ask_topics(client, Some(&names))? {
         let name = topic.name.unwrap_or_default();
-        leaders.extend(topic.partitions.iter().map(|it| ((name.clone(), it.partition_index), it.leader_id)));
+        partitions.extend(topic.partitions.into_iter().map(|it| ((name.clone(), it.partition_index), it)));
     }
-    Ok(partitions.iter().any(|key| leaders.get(key).is_some_and(|leader| *leader >= 0)))
+    Ok(partitions)
 }
