@@ -310,7 +310,13 @@ impl<'a> Brokers<'a> {
         let request = ListOffsetsRequest { replica_id: -1, topics: topics[..].into(), ..Default::default() };
         let offset = self.ask(Target::Leader(name, partition_index), |client| {
             let told = only(only(client.call(7, &request)?.topics)?.partitions)?;
-            check(told.error_code, None).map(|()| told.offset)
+            // A broker reports lasting damage with this code, and the response has no field for a message.
+            let message = (told.error_code == ErrorCode::UnknownServerError.code()).then(|| {
+                format!(
+                    "partition {name}-{partition_index} cannot be read; run `millrace cluster` for the cause"
+                )
+            });
+            check(told.error_code, message.as_deref()).map(|()| told.offset)
         })?;
         if offset < 0 && timestamp != LATEST {
             self.offset_at(name, partition_index, LATEST)

@@ -188,7 +188,9 @@ fn send_records(
         let is_prefix = total(producer) - before == stopped.first_unwritten as u64;
         let progress = progress(producer, lines[stopped.first_unwritten].0, is_prefix);
         let doubt = match stopped.cause {
-            client::Error::Unavailable { .. } => "; the batch that was being sent may have been written too",
+            client::Error::Unavailable { .. } => {
+                "; the batches that were being sent may have been written too"
+            }
             _ => "",
         };
         anyhow!("line {}: {}. {progress}{doubt}", lines[stopped.failed].0, stopped.cause)
