@@ -7,7 +7,7 @@ from table import Step
 class Schedule:
     """Invariant: a step starts after the selected steps in its `needs` and `after`, and never beside another with its lock.
 
-    At most `jobs` steps run at normal priority, and `idle_jobs` at idle priority.
+    At most `jobs` steps run at normal priority, and `idle_jobs` at idle priority. A step that is `alone` is the only one at its priority.
     """
 
     def __init__(self, steps: Iterable[Step], jobs: int, idle_jobs: int) -> None:
@@ -23,12 +23,17 @@ class Schedule:
     def is_done(self) -> bool:
         return not (self.waiting or self.running)
 
+    def has_slot(self, step: Step) -> bool:
+        others = [other for other in self.running if other.idle == step.idle]
+        if step.alone or any(other.alone for other in others):
+            return not others
+        return len(others) < (self.idle_jobs if step.idle else self.jobs)
+
     def start_next(self) -> Step | None:
         unfinished = {step.name for step in self.waiting + self.running}
         locks = {step.lock for step in self.running if step.lock}
         for step in self.waiting:
-            has_slot = sum(other.idle == step.idle for other in self.running) < (self.idle_jobs if step.idle else self.jobs)
-            if has_slot and step.lock not in locks and unfinished.isdisjoint(step.needs + step.after):
+            if self.has_slot(step) and step.lock not in locks and unfinished.isdisjoint(step.needs + step.after):
                 self.waiting.remove(step)
                 self.running.append(step)
                 return step

@@ -28,6 +28,7 @@ class Step:
     lock: str = ""
     long: bool = False
     idle: bool = False
+    alone: bool = False
     seconds: int = 0
 
     @property

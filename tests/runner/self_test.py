@@ -100,6 +100,16 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(schedule.finish(steps[1], has_passed=False), [])
         self.assertEqual(names(start_all(schedule)), ["locked", "later"])
 
+    def test_only_idle_steps_run_beside_one_that_is_alone(self):
+        steps = [Step("first", "", [], seconds=9), Step("alone", "", [], seconds=5, alone=True),
+                 Step("later", "", [], after=["first"]), Step("idle", "", [], idle=True, after=["first"])]
+        schedule = Schedule(steps, jobs=3, idle_jobs=2)
+        self.assertEqual(names(start_all(schedule)), ["first"])
+        schedule.finish(steps[0], has_passed=True)
+        self.assertEqual(names(start_all(schedule)), ["alone", "idle"])
+        schedule.finish(steps[1], has_passed=True)
+        self.assertEqual(names(start_all(schedule)), ["later"])
+
     def test_a_failure_blocks_what_needs_it(self):
         steps = [Step("build", "", []), Step("tools", "", [], needs=["build"]), Step("test", "", [], needs=["tools"])]
         schedule = Schedule(steps, jobs=2, idle_jobs=2)
