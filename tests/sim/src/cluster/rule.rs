@@ -272,6 +272,23 @@ impl Rule {
         replicas.filter(|it| it.life.0 == node).for_each(|it| it.was_unopened = true);
     }
 
+    /// A follower can append, report that to its leader and fail, all before the watcher runs. Only this progress is noted.
+    fn see_unusable(
+        &mut self,
+        partition: &Partition<SimEffects>,
+        replica: &PartitionReplica,
+        directory: DirectoryId,
+    ) {
+        let now = Replica::of(partition, replica, (replica.node(), self.life_of(replica.node())));
+        let seen = self.partitions.get_mut(&partition.key()).and_then(|it| it.replicas.get_mut(&directory));
+        if let Some(before) = seen.filter(|it| it.life == now.life) {
+            before.durable_end = before.durable_end.max(now.durable_end);
+            if now.log.end > before.log.end {
+                before.log = now.log;
+            }
+        }
+    }
+
     fn see_deleted(&mut self, key: PartitionKey, directory: DirectoryId) -> Result<(), String> {
         self.partitions.entry(key).or_default().replicas.remove(&directory);
         let (image, feature) = (self.image(), format!("millrace.rolledback.{directory}"));
@@ -291,7 +308,11 @@ impl Rule {
         replica: &PartitionReplica,
         directory: DirectoryId,
     ) -> Result<(), String> {
-        if !partition.is_usable() || !replica.is_replica() {
+        if !replica.is_replica() {
+            return Ok(());
+        }
+        if !partition.is_usable() {
+            self.see_unusable(partition, replica, directory);
             return Ok(());
         }
         replica.check_invariants();
